@@ -1,5 +1,5 @@
-//! The subcommands of `ACL` that change the users, and the one by which a node reads them. The front
-//! end has the others.
+//! The subcommands of `ACL` that run in the state machine: `SETUSER` and `DELUSER`, which change the users, and
+//! `SINCE`, with which a node updates its local copy of the users. The front end handles all other subcommands itself.
 
 use crate::commands::error::quoted;
 use crate::commands::prelude::*;
@@ -57,12 +57,15 @@ const SETUSER: DataCommand = DataCommand { name: "acl|setuser", ..ACL };
 
 const NAME_BYTES_MAX: usize = 256;
 
-/// The maximum total size of the rules in one call. The time to apply them is quadratic in that size.
+/// The maximum total size of the ACL rules in one `ACL SETUSER` command. It is limited because the time to apply the
+/// rules is quadratic in their size.
 const RULES_BYTES_MAX: usize = 2 * USER_BYTES_MAX;
 
-/// Builds the operation for `ACL SETUSER`, replacing passwords with their hashes so that they never reach the log.
+/// Builds the operation that the front end sends for `ACL SETUSER`. Each password is replaced with its hash, so that no
+/// password is written to the Raft log.
 ///
-/// Invalid rules are rejected here too, because a mistyped password looks like an invalid rule.
+/// Invalid rules are also rejected here, before they reach the log. An invalid rule may be a password whose `>` prefix
+/// was mistyped.
 fn with_hashes(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {
     let mut words = arguments.to_vec();
     for word in words.iter_mut().skip(3) {
@@ -79,7 +82,8 @@ fn with_hashes(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {
     Ok(Some(Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }))
 }
 
-/// The error for a selector that is not closed, which Redis reports before any other.
+/// Returns an error if `words` open an ACL selector with `(` but never close it. Redis reports this error before any
+/// other error in the rules.
 fn unclosed_selector(words: &[Bytes]) -> Option<CommandError> {
     let after_last_end = words.rsplit(|word| word.ends_with(b")")).next()?;
     let start = quoted(after_last_end.iter().find(|word| word.starts_with(b"("))?);
@@ -127,7 +131,10 @@ fn deluser(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     Ok(Reply::integer(deleted))
 }
 
-/// `ACL SINCE changes`. The reply has the number of changes, and then the record of each user.
+/// `ACL SINCE changes`. The caller passes the value of the settings' change counter that it last saw.
+///
+/// If the counter has not grown since then, the reply is null. Otherwise the reply is an array of the current counter,
+/// followed by one record for each user.
 fn since(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let known = args.take_integer()?.unsigned_abs();
     let settings = context.data.keyspace().settings();
@@ -140,8 +147,10 @@ fn since(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::Array(words.map(Reply::bulk).collect()))
 }
 
-/// Stores the new `users`. They are as durable as the data, so a restart would not undo a lockout: a change must leave
-/// a user who can still change the ACL.
+/// Stores the new `users`. Fails if no user would be left who can log in and run `ACL SETUSER`.
+///
+/// That check prevents a permanent lockout: the users are as durable as the data, so a restart would not undo the
+/// change.
 fn replace_users(context: &mut Context<'_>, users: Users) -> CommandResult<()> {
     context.data.budget.charge(Work::BeginScan { pattern_len: users.bytes() })?;
     let can_change_users = |user: &User| {
@@ -169,7 +178,7 @@ fn parse_name(name: &[u8]) -> CommandResult<&str> {
     }
 }
 
-/// Each rule with its text.
+/// Parses the ACL rules in `words`. Returns each rule together with its original text, which error messages quote.
 fn parse_rules(words: &[Bytes]) -> CommandResult<Vec<(String, Rule)>> {
     if words.iter().map(|word| word.len() + 1).sum::<usize>() > RULES_BYTES_MAX {
         return Err(too_many_rules());

@@ -8,17 +8,18 @@ use crate::commands::spec::Spec;
 use crate::key::DATABASES;
 use crate::operation::OpError;
 
-/// A command as the client sent it: its name, then its arguments. A command with up to two arguments
-/// needs no allocation for the list.
+/// A command as the client sent it: its name, then its arguments. The list is stored inline, without a heap allocation,
+/// if the command has at most two arguments.
 pub type Arguments = SmallVec<[Bytes; 3]>;
 
-/// The arguments of a running command. This list lives on the stack, so it can afford a larger inline capacity.
+/// Like `Arguments`, but for a command that is being executed. This list is a local variable on the stack, so it can
+/// afford to store more arguments inline.
 pub(crate) type RunningArguments = SmallVec<[Bytes; 12]>;
 
 /// The arguments that a command has not read yet.
 ///
-/// The number of arguments has been checked against the row's arity before the command runs. So a
-/// missing argument can only be the value of an option, and is a syntax error.
+/// Before a command runs, its number of arguments is checked against the arity in the command table. So if an argument
+/// is missing later, it can only be the value of an option, and the result is a syntax error.
 #[derive(Clone, Debug)]
 pub struct Args<'a> {
     command: &'static str,
@@ -26,18 +27,19 @@ pub struct Args<'a> {
 }
 
 impl<'a> Args<'a> {
-    /// A cursor after the name of the command, and after that of its subcommand if it is one.
+    /// Creates a cursor at the first argument after the command's name. For a subcommand, such as `ACL SETUSER`, both
+    /// names are skipped.
     pub fn new<H>(spec: &Spec<H>, arguments: &'a [Bytes]) -> Self {
         let names = if spec.is_subcommand() { 2 } else { 1 };
         Self::of(spec.name, &arguments[names..])
     }
 
-    /// A cursor at the first of `rest`, for the command of this name.
+    /// Creates a cursor at the first element of `rest`. `command` is the command's name, for error messages.
     pub(crate) fn of(command: &'static str, rest: &'a [Bytes]) -> Self {
         Self { command, rest }
     }
 
-    /// The name in the command's row, for error messages.
+    /// The command's name as the command table spells it, for error messages.
     pub fn command(&self) -> &'static str {
         self.command
     }
@@ -57,7 +59,8 @@ impl<'a> Args<'a> {
         self.rest.split_off(..count).ok_or(CommandError::Syntax)
     }
 
-    /// Takes the next argument in upper case, if there is one: for a `match` on a command's options.
+    /// Takes the next argument, if there is one, and converts it to upper case. The caller can then `match` it against
+    /// the names of the command's options.
     pub fn take_keyword(&mut self) -> Option<Vec<u8>> {
         self.take_optional().map(|keyword| keyword.to_ascii_uppercase())
     }
@@ -107,7 +110,8 @@ pub fn database(argument: &[u8]) -> Result<u8, CommandError> {
 /// Parses a decimal number of 64 bits in the one form that Redis accepts: no `+`, no spaces, no
 /// leading zeros, no `-0`.
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
-    // Reject a long value without reading it, because no budget is charged for that work.
+    // Reject an overlong value without scanning it. Parsing is not charged to the request's work budget, so its cost
+    // must not grow with the input.
     if text.len() > "-9223372036854775808".len() {
         return None;
     }

@@ -1,7 +1,10 @@
-//! Converts string commands into typed operations, and the results of those operations into Redis replies.
+//! Converts Redis's string commands into *typed operations*, and the results of those operations back into Redis
+//! replies. A typed operation is a dedicated variant of `Op`, such as `Op::Del`, whereas `Op::Command` carries the raw
+//! arguments of any command.
 //!
-//! A program that supplies its own store may match on typed operations, for example to forbid deletes, so it must
-//! receive `DEL` as an [`Op::Del`]. Oarlock's own stores accept a command's raw arguments, and do not need this module.
+//! A program that embeds Oarlock and supplies its own store may match on typed operations, for example to forbid
+//! deletes. Such a store must receive `DEL` as an [`Op::Del`]. Oarlock's own stores accept a command's raw arguments,
+//! and do not need this module.
 
 use crate::bytes::Bytes;
 use crate::commands::DATA_COMMANDS;
@@ -15,15 +18,17 @@ use crate::commands::time::TimeForm;
 use crate::operation::{Answer, Condition, Expiry, Op, Protocol};
 use crate::reply::Writer;
 
-/// How the answer to a typed operation becomes the reply to the command that it has replaced.
+/// Remembers which Redis command `make_typed` has replaced, and the client's protocol version. Both are needed to
+/// convert the typed operation's result into the reply that the client expects.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyForm {
-    /// The name in the command's row.
+    /// The command's name as the command table spells it.
     command: &'static str,
     protocol: Protocol,
 }
 
-/// Replaces `op` with the equivalent typed operation, if it is a well-formed command in database 0 that has one.
+/// If `op` is a well-formed Redis command in database 0 and an equivalent typed operation exists, replaces `op` with
+/// that operation. Returns `None` if `op` is left unchanged.
 ///
 /// `TYPE` is not converted, because no typed operation returns the type of a key.
 pub fn make_typed(op: &mut Op) -> Option<ReplyForm> {
@@ -116,7 +121,7 @@ impl ReplyForm {
         let mut encoded = Vec::new();
         let mut writer = Writer { out: &mut encoded, protocol: self.protocol };
         match (self.command, answer) {
-            // An error stays typed, because the front end acts on some errors.
+            // An error is not encoded as a Redis reply, because the front end inspects some errors and acts on them.
             (_, Answer::Error(_)) => return answer.clone(),
             ("setnx", Answer::Ok) => writer.integer(1),
             ("setnx", Answer::Nil) => writer.integer(0),

@@ -1,5 +1,7 @@
-//! `CONFIG SET` and `CONFIG GET` on the replicated settings. The front end has the other subcommands,
-//! and adds the parameters of the node to the reply of `CONFIG GET`.
+//! `CONFIG SET` and `CONFIG GET` for the cluster-wide settings, which are part of the replicated state.
+//!
+//! The front end handles the other subcommands of `CONFIG`. It also adds the node's local parameters to the reply of
+//! `CONFIG GET`.
 
 use crate::commands::error::quoted;
 use crate::commands::prelude::*;
@@ -45,8 +47,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// The read-only parameters that a node reports in addition to the replicated settings. One can be changed only if the
-/// feature level has a setting of the same name.
+/// The parameters that a node reports in `CONFIG GET` in addition to the replicated settings. `CONFIG SET` rejects them
+/// as immutable, unless the current feature level has a replicated setting of the same name.
 pub const FIXED_PARAMETERS: [&str; 12] = [
     "appendfsync",
     "appendonly",
@@ -62,8 +64,9 @@ pub const FIXED_PARAMETERS: [&str; 12] = [
     "timeout",
 ];
 
-/// The parameters that choose between Redis's encodings of a value, with their defaults. Tools and test
-/// suites set them. Oarlock has one encoding for each type, so it accepts any number and changes nothing.
+/// The parameters with which Redis chooses the internal encoding of a value, and their defaults. Oarlock has only one
+/// encoding for each type. Because tools and test suites set these parameters, `CONFIG SET` accepts any integer for
+/// them, and ignores it.
 pub const ENCODING_PARAMETERS: [(&str, &str); 17] = [
     ("hash-max-listpack-entries", "128"),
     ("hash-max-listpack-value", "64"),
@@ -84,8 +87,8 @@ pub const ENCODING_PARAMETERS: [(&str, &str); 17] = [
     ("zset-max-ziplist-value", "64"),
 ];
 
-/// The parameters that tune Redis's eviction. Feature levels with key eviction accept any number for them, and ignore
-/// it.
+/// The parameters that tune Redis's key eviction. At feature levels that support key eviction, `CONFIG SET` accepts any
+/// integer for them, and ignores it.
 const EVICTION_PARAMETERS: [&str; 4] =
     ["lfu-decay-time", "lfu-log-factor", "maxmemory-eviction-tenacity", "maxmemory-samples"];
 
@@ -113,7 +116,8 @@ pub fn parameter_filter(patterns: &[Bytes]) -> CommandResult<impl Fn(&str) -> bo
 
 /// Blanks all arguments after the first unknown parameter name, to keep passwords out of the Raft log.
 ///
-/// The command fails at that name anyway, and its value may be a secret, as it is for `requirepass`.
+/// The value of an unknown parameter may be a secret, as with `requirepass`. Blanking does not change the reply,
+/// because `CONFIG SET` fails at the unknown name anyway.
 #[expect(clippy::unnecessary_wraps, reason = "the command's row needs this type")]
 fn without_secrets(words: &mut [Bytes]) -> CommandResult<Option<Op>> {
     let is_known = |name: &[u8]| {
@@ -133,7 +137,8 @@ fn without_secrets(words: &mut [Bytes]) -> CommandResult<Option<Op>> {
 /// `CONFIG SET name value [name value …]`
 fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let pairs = args.pairs().map_err(|_| CommandError::Syntax)?;
-    // Test suites turn off Redis's periodic RDB dumps. This store makes none, so that change is accepted and ignored.
+    // Test suites send `CONFIG SET save ""` to turn off Redis's periodic RDB dumps. Oarlock writes no such dumps, so
+    // this pair is accepted and ignored.
     let pairs = pairs
         .iter()
         .filter(|[name, text]| !(name.eq_ignore_ascii_case(b"save") && text.is_empty()));
@@ -181,8 +186,8 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     Ok(Reply::ok())
 }
 
-/// The lowest feature level that accepts all settings in the `words` of a `CONFIG SET`. Settings that no level accepts
-/// are ignored.
+/// The lowest feature level at which all name-value pairs of a `CONFIG SET` are valid. `words` is the whole command.
+/// Pairs that are invalid at every level do not affect the result.
 pub fn level_of_change(words: &[Bytes]) -> Level {
     let level_of = |[name, text]: &[Bytes; 2]| {
         let setting = SETTINGS.iter().find(|row| row.name.as_bytes().eq_ignore_ascii_case(name))?;
@@ -193,7 +198,7 @@ pub fn level_of_change(words: &[Bytes]) -> Level {
     pairs.iter().skip(1).filter_map(level_of).max().unwrap_or_default()
 }
 
-/// The position of the setting `name` among those that `level` has.
+/// The index of the setting `name` in `SETTINGS`. Fails if the setting does not exist at this feature `level`.
 fn position_of(name: &[u8], level: Level) -> CommandResult<usize> {
     let is_named = |known: &str| known.as_bytes().eq_ignore_ascii_case(name);
     let position = SETTINGS.iter().position(|row| row.level <= level && is_named(row.name));

@@ -1,5 +1,7 @@
-//! Both ends of a data command's path: building the operation that the front end sends, and calling the command's
-//! handler in the state machine.
+//! The first and the last stage in the execution of a data command (a command that runs in the state machine).
+//!
+//! On the client's node, `DataCommand::plan` builds the operation that the front end sends to the store. In the state
+//! machine, `Context::run` calls the command's handler.
 
 use std::sync::Arc;
 
@@ -19,14 +21,16 @@ use crate::operation::{
 use crate::reply::Reply;
 use crate::users::user::User;
 
-/// A reply without a value takes at most this many bytes, plus [`ANSWER_ITEM_BYTES`] for each
-/// argument of its command.
+/// The reply space that is reserved for a reply that contains no stored value, such as a status or an error. In
+/// addition, [`ANSWER_ITEM_BYTES`] are reserved for each argument of the command.
 const SHORT_REPLY_BYTES: usize = 1024;
 
-/// The reply space that a request reserves for a script. A longer reply succeeds if the request has space left.
+/// The number of bytes reserved for one script's reply, out of the reply limit that all commands of a request share. A
+/// longer reply still succeeds if enough of that limit is unused.
 pub(crate) const SCRIPT_REPLY_BYTES: usize = 128 << 10;
 
-/// The reply space that a request reserves for a command that returns elements of a collection.
+/// The number of bytes reserved for the reply of a command that returns elements of a collection, out of the reply
+/// limit that all commands of a request share.
 const ELEMENTS_REPLY_BYTES: usize = 16 << 10;
 
 /// The result of every command.
@@ -38,10 +42,10 @@ pub type Handler = fn(&mut Context<'_>, Args<'_>) -> CommandResult;
 /// The command table's entry for a data command.
 pub type DataCommand = Spec<Handler>;
 
-/// The default values for the fields that a row omits.
+/// The default values for the fields that a row of the command table omits.
 ///
-/// A row without a handler is only a container for subcommands. A call reaches the default handler only if it lacks the
-/// subcommand's name, which is an arity error.
+/// A row that sets no handler, such as that of `CONFIG`, is only a container for subcommands. The default handler runs
+/// only if the client named no subcommand, so it replies with an arity error.
 pub(crate) const DEFAULTS: DataCommand =
     Spec::defaults(|_, args| Err(CommandError::WrongArity(args.command())));
 
@@ -53,22 +57,27 @@ pub struct Context<'a> {
     pub(crate) commands: &'static Table<Handler>,
     /// The version of the protocol that the client speaks.
     pub(crate) protocol: Protocol,
-    /// What this command or transaction has done so far. Present only while the store has a limit.
+    /// The kinds of write that the current command or transaction has made so far. A full store uses them to decide
+    /// whether to roll the writes back. `None` if the store has no size limit.
     pub(crate) effects: Option<Effects>,
-    /// Used up to feature level 3: present if the store was full when this command or transaction began.
+    /// `Some` if the store was over its size limit when the current command or transaction began. Only feature levels
+    /// up to 3 use this field.
     pub(crate) full: Option<Full>,
     /// The client's flags, as reported by the front end.
     pub(crate) client: ClientFlags,
-    /// Whether a node has sent the command for a Redis client.
+    /// Whether the command came from a Redis client, through a node's front end.
     pub(crate) is_from_front_end: bool,
-    /// Whether popped elements may be leased: the command is not in a transaction, and its sender acknowledges leases.
+    /// Whether a pop may put its elements under a lease, so that they return to their key unless the sender
+    /// acknowledges them. This requires a sender that acknowledges leases, and a command outside a transaction.
     pub(crate) notes_deliveries: bool,
     /// The ACL user whose permissions restrict the commands of a script, if there is one.
     pub(crate) user: Option<Arc<User>>,
 }
 
 impl Context<'_> {
-    /// The row and the arguments of the command that `op` carries, if it can be run.
+    /// Looks up the Redis command in `op`, and returns its entry in the command table together with its arguments.
+    /// Returns `None` if `op` is a typed operation, if the command is unknown at this feature level, or if its arity is
+    /// wrong.
     pub(crate) fn command_of<B: AsRef<[u8]>>(
         &self,
         op: &Op<B>,
@@ -79,7 +88,10 @@ impl Context<'_> {
         command.accepts(arguments.len()).then_some((command, arguments))
     }
 
-    /// Runs a command. Outside the log it must be a command that does not [write](Spec::writes).
+    /// Checks the arity of `command`, and calls its handler.
+    ///
+    /// If the request is a read, and so is not part of a log entry, `command` must be one that does not
+    /// [write](Spec::writes).
     pub(crate) fn run(&mut self, command: &DataCommand, arguments: &[Bytes]) -> CommandResult {
         if !command.accepts(arguments.len()) {
             return Err(CommandError::WrongArity(command.name));
@@ -111,15 +123,18 @@ impl DataCommand {
         cfg!(feature = "scripts") || self.group != Group::Scripting
     }
 
-    /// The operation to send for a client that has selected `db` and speaks `protocol`. The command
-    /// must [accept](Spec::accepts) that many arguments.
+    /// Builds the operation that the front end sends to the store for this command. `db` and `protocol` are the
+    /// client's selected database and RESP version.
+    ///
+    /// The caller must have checked that the command [accepts](Spec::accepts) this number of `arguments`.
     pub fn plan(
         &self,
         mut arguments: Arguments,
         db: u8,
         protocol: Protocol,
     ) -> CommandResult<Planned> {
-        // Typed operations always use database 0. Settings are independent of the selected database.
+        // A typed operation (a dedicated variant of `Op`) has no database field, so it can be used only for database 0.
+        // Commands on settings are an exception, because they do not depend on the selected database.
         if (db == 0 || self.routing == Routing::Settings)
             && let Some(to_operation) = self.to_operation
             && let Some(op) = to_operation(&mut arguments)?
@@ -128,7 +143,8 @@ impl DataCommand {
         }
 
         let answer_bytes_max = self.reply_bytes_max(&arguments);
-        // A blocking call must go through the log, because as a read it would be treated as a probe.
+        // A blocking call is sent as a write even if its command only reads. If it were sent as a read, the store would
+        // treat it as a probe, which checks whether data is available (see `waiting::row`).
         let writes = self.writes() || self.wait_of(&arguments).is_some();
         let op = Op::Command { db, protocol, writes, words: arguments.into_vec() };
         Ok(Planned { op, answer_bytes_max })

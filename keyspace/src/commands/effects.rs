@@ -1,23 +1,27 @@
-//! Records what kinds of write a *unit* (a command, script or transaction) has made, so that a full store can decide
-//! whether to accept it.
+//! Records what kinds of write a *unit* (a command, script or transaction) has made. A store that is over its size
+//! limit uses this record to decide whether to keep the unit's writes or to reject the unit.
 //!
-//! The aim is to tell queue consumers, which must keep working, from producers. The classification uses only the
-//! commands and their keys. It reads no values, and does not recognise particular client libraries.
+//! The aim is to distinguish queue consumers from producers: consumers must keep working, so that the queues can drain.
+//! The classification looks only at the commands and their keys. It reads no values, and does not recognise particular
+//! client libraries.
 
 use super::properties::{Flag, Group};
 use super::spec::Spec;
 use crate::bytes::Bytes;
 use crate::keyspace::Keyspace;
 
-/// Commands that cap a collection's length. Producers send them after each addition, so they do not indicate a
-/// consumer.
+/// Commands that cap a collection's length. They remove elements, but producers send them after each addition, so they
+/// are not evidence that the sender is a queue consumer.
 const TRIMS: [&str; 3] = ["ltrim", "xtrim", "zremrangebyrank"];
 
-/// A scheduler uses these commands to take its due jobs, which is a consumer's work. If the same unit also adds data,
-/// they are taken to trim a sliding window instead.
+/// Commands that remove a range from a sorted set. A job scheduler uses them to take its due jobs, so they normally
+/// mark the unit as a queue consumer.
+///
+/// If the same unit also adds data, it is assumed to be trimming a sliding window, and does not count as a consumer.
 const SWEEPS: [&str; 2] = ["zremrangebyscore", "zremrangebylex"];
 
-/// Redis does not flag these commands as `denyoom`, but they can store a key name, an expiry time or a pending entry.
+/// Commands that can make the store larger although Redis does not flag them as `denyoom`. They may store a new key
+/// name, an expiry time or a stream's pending entry.
 const MOVES: [&str; 13] = [
     "expire",
     "expireat",
@@ -43,11 +47,14 @@ pub(crate) fn may_grow<H>(command: &Spec<H>) -> bool {
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Effects {
-    /// Whether a command that may add data has written.
+    /// Whether a command that counts as adding data has written. These are the commands for which `Spec::needs_room_at`
+    /// is true.
     pub(crate) has_added: bool,
-    /// Whether such a command used a key that the setting `reserve-keys` does not cover, or had no key.
+    /// Whether a command that adds data has used a key that is not covered by the setting `reserve-keys`, or has named
+    /// no key at all.
     pub(crate) has_added_elsewhere: bool,
-    /// Whether a command has written that does not count as adding data, but [may grow](may_grow) the store anyway.
+    /// Whether a command such as `RENAME` or `EXPIRE` has written. Such a command does not count as adding data, but
+    /// [may grow](may_grow) the store anyway.
     pub(crate) has_moved: bool,
     /// Whether a command has removed, moved or claimed elements of a list, a set, a sorted set or a stream.
     has_taken: bool,
@@ -55,7 +62,8 @@ pub(crate) struct Effects {
     has_swept: bool,
     /// The hash and source of each newly cached script. These scripts stay cached even if the unit is rejected.
     pub(crate) new_scripts: Vec<(String, Bytes)>,
-    /// Whether to match keys against `reserve-keys`. To save work, it is set only if the unit may be rejected.
+    /// Whether to compute `has_added_elsewhere`, which requires matching each key against the setting `reserve-keys`.
+    /// To save that work, this is true only if the store may reject the unit for lack of space.
     pub(crate) compares_keys: bool,
 }
 

@@ -1,5 +1,5 @@
-//! What the commands of several collection types have in common: ranks, counts, time-outs, scans and
-//! random picks.
+//! Helpers that the commands of several collection types share: for indexes, counts, timeouts, scans and random
+//! sampling.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -58,7 +58,8 @@ pub(crate) fn parse_short_count(argument: &[u8], message: &'static str) -> Comma
     i32::try_from(count).map(|_| count).map_err(|_| CommandError::new(message))
 }
 
-/// Parses an integer whose sign only says from which end it counts, or whether repeats are wanted.
+/// Parses an integer whose sign selects a mode, such as counting from the end or allowing repeats. `i64::MIN` is
+/// rejected, because its absolute value does not fit into an `i64`.
 pub(crate) fn negatable_integer(argument: &[u8]) -> CommandResult<i64> {
     match integer(argument)? {
         i64::MIN => Err(CommandError::new(format!(
@@ -198,8 +199,8 @@ impl ScanOptions {
     }
 }
 
-/// The reply to `HSCAN`, `SSCAN` or `ZSCAN`. `args` are the [`ScanOptions`], and `add` puts the
-/// items for one field into the reply.
+/// Builds the reply to `HSCAN`, `SSCAN` or `ZSCAN` from one page of `dict`. `args` are parsed as [`ScanOptions`]. `add`
+/// is called for each matching element, and appends that element's items to the reply.
 pub(crate) fn scan_dict(
     dict: (&Dict<'_>, &Chunks<'_>),
     cursor: u64,
@@ -240,7 +241,8 @@ pub(crate) fn scan_reply(next_cursor: u64, items: Vec<Reply>) -> Reply {
     Reply::Array(vec![Reply::bulk(next_cursor.to_string()), Reply::Array(items)])
 }
 
-/// A generator of pseudo-random ranks that is deterministic across replicas. Two commands of one request get different
+/// Generates pseudo-random ranks (positions in a collection). The seed comes from the replicated state, so all replicas
+/// generate the same sequence. The seed includes the work done so far, so two commands of one request get different
 /// sequences.
 pub(crate) struct RandomRanks<'a> {
     data: &'a Database<'a>,
@@ -283,8 +285,10 @@ impl<'a> RandomRanks<'a> {
     }
 }
 
-/// Calls `add` with random fields of `dict`: with `count` different ones, or with all if it has no more.
-/// For a negative `count` the fields are drawn one by one, and may repeat.
+/// Picks random elements of `dict`, and calls `add` with each.
+///
+/// A positive `count` picks that many distinct elements, or all of them if `dict` has fewer. A negative `count` makes
+/// `-count` independent picks, so an element may repeat.
 pub(crate) fn pick_from_dict<'s>(
     data: &Database<'_>,
     (dict, chunks): (&'s Dict<'_>, &'s Chunks<'_>),

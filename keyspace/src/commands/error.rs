@@ -40,7 +40,8 @@ impl CommandError {
         Self::Other { code: code.into(), message: message.into() }
     }
 
-    /// Rewords the error for the feature level's `rules` and the configured size `limits`.
+    /// Adapts the error's message for the client. The feature level's `rules` may prescribe a different text, and an
+    /// error about a size limit states the value that is configured in `limits`.
     pub(crate) fn reworded_for(self, rules: &Rules, limits: &SizeLimits) -> Self {
         match (self, rules.value_too_long) {
             (Self::Store(OpError::ValueTooLong), Some(message)) => Self::new(message),
@@ -49,7 +50,8 @@ impl CommandError {
         }
     }
 
-    /// Wraps the store's `error`. If it concerns a size limit, its message states the current value from `limits`.
+    /// Converts an `error` of the store into a command error. If a size limit was exceeded, the message states the
+    /// configured value of that limit, which is taken from `limits`.
     pub fn at_limit(error: OpError, limits: &SizeLimits) -> Self {
         limits.reword(error).map_or(Self::Store(error), Self::new)
     }

@@ -1,15 +1,19 @@
-//! The Redis data commands. Each consists of a handler function and a *row* of the command table ([`Spec`]), which are
-//! next to each other in the file for its data type.
+//! The Redis *data commands*: those that run in the state machine, as opposed to connection commands such as `AUTH`.
+//! Each command consists of a handler function and a *row* ([`Spec`]), which is its entry in the command table. The
+//! handler and the row are in the same file, under the command's data type.
 //!
 //! `CONTRIBUTING.md` shows how to add a command.
 //!
-//! All commands follow the same path. The front end looks up the row, and sends the arguments in an
-//! [`Op::Command`](crate::Op::Command) ([`DataCommand::plan`]). The state machine looks up the row again and calls the
-//! handler, as does a script that calls the command. The library's typed operations use the same code in the same
-//! files.
+//! All commands follow the same path. The front end (the server for the Redis protocol) looks up the row, and sends the
+//! arguments in an [`Op::Command`](crate::Op::Command) ([`DataCommand::plan`]). The state machine looks up the row
+//! again and calls the handler. A script that calls the command does the same.
+//!
+//! Rust programs can also send *typed operations*, which are dedicated variants of `Op` such as `Op::Get`. They are
+//! implemented by the same code as the corresponding commands.
 //!
 //! Every replica executes the handler of a write, and executes it again when it replays its log. A handler must
-//! therefore be deterministic, and its reply, its writes and its cost may change only with a new feature level.
+//! therefore be deterministic. Its reply, its writes and its cost may change only with a new feature level (the version
+//! of what a log entry does).
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, and some may fail")]
 
 mod acl;

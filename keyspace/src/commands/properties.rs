@@ -66,7 +66,8 @@ named_enum! {
         Blocking = "blocking",
         Loading = "loading",
         Stale = "stale",
-        /// The front end does not measure the duration of such a command when it executes the command itself.
+        /// If the front end executes such a command itself, without the store, it does not measure the command's
+        /// duration.
         Fast = "fast",
         /// A client may send the command before it has authenticated.
         NoAuth = "no_auth",
@@ -103,8 +104,8 @@ named_enum! {
 named_enum! {
     /// An ACL category, in Redis's order.
     ///
-    /// The state machine checks a script's commands against these categories, so the categories of a data command may
-    /// change only with a new feature level.
+    /// The state machine uses these categories to check the permissions for a script's commands, so they affect what a
+    /// log entry does. The categories of a data command may therefore change only with a new feature level.
     Category {
         Keyspace = "@keyspace",
         Read = "@read",

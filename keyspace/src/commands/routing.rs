@@ -13,20 +13,21 @@ pub enum Routing {
     ByKeys,
     /// The command concerns the keys of every group.
     AllKeys(Merge),
-    /// Like [`AllKeys`](Self::AllKeys), but the command must be sent as a typed operation, so that the router can add
-    /// up or concatenate the results.
+    /// Like [`AllKeys`](Self::AllKeys), but the command must be sent as a typed operation, such as `Op::DbSize`. Its
+    /// results are then numbers or lists instead of encoded replies, so the router can add them up or concatenate them.
     AllKeysAsOperation,
     /// The command concerns the scripts that every group keeps.
     AllScripts(Merge),
-    /// The command concerns the settings. The first group keeps them, and the others copy them.
+    /// The command reads or changes the cluster-wide settings. It runs in the first Raft group, which holds the
+    /// authoritative settings. The other groups copy them from there.
     Settings,
     /// The command refers to another database, so a sharded store rejects it.
     OneGroupOnly,
     /// [`OneGroupOnly`](Self::OneGroupOnly) if the client gives this option, and otherwise
     /// [`ByKeys`](Self::ByKeys).
     OneGroupOnlyWithOption(&'static str),
-    /// Like [`ByKeys`](Self::ByKeys), for `SORT`. Every key that its patterns can produce must be in the same slot,
-    /// whatever is substituted for the `*`.
+    /// Like [`ByKeys`](Self::ByKeys), but for `SORT`, whose `BY` and `GET` patterns generate additional key names.
+    /// Every name that a pattern can generate must be in the same slot as the command's keys.
     ByKeysAndPatterns,
     /// The group that owns the slot whose number is the first argument of the subcommand.
     BySlot,
@@ -48,7 +49,8 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// The combined scope of two operations that must execute atomically. Fails unless they fit into a single slot.
+    /// The combined scope of two operations that must execute atomically. Fails with a cross-slot error if they need
+    /// different slots, or if either needs all groups or the settings.
     pub fn with(self, other: Self) -> Result<Self, OpError> {
         match (self, other) {
             (Self::Any, Self::Any | Self::Slot(_)) => Ok(other),
@@ -66,8 +68,9 @@ impl Scope {
         scopes.try_fold(Self::Any, Self::with)
     }
 
-    /// Fails unless every key that a `SORT` pattern can produce is in this scope, which requires a complete hash tag
-    /// before the `*`. A pattern without a `*` refers to no key.
+    /// Checks that every key name that a `SORT` pattern can generate is in this scope's slot. That is guaranteed only
+    /// if the pattern has a complete hash tag for that slot before its `*`. A pattern without a `*` generates no key
+    /// name, and is always accepted.
     pub(crate) fn check_pattern(self, pattern: &[u8]) -> Result<(), OpError> {
         let Some(star) = pattern.iter().position(|byte| *byte == b'*') else { return Ok(()) };
         let prefix = &pattern[..star];
@@ -91,8 +94,9 @@ pub enum Merge {
 impl Merge {
     /// Merges the result of one more group into the combined result of the previous groups.
     ///
-    /// The merge rule applies only to replies in the Redis protocol. Results of typed operations are merged by their
-    /// type: an error takes precedence, numbers are added, and lists are concatenated.
+    /// `self` selects the rule only for replies that are already encoded in the Redis protocol. Results of typed
+    /// operations are merged by their type: numbers are added, and lists are concatenated. An error result takes
+    /// precedence over any other result.
     pub fn combine(self, merged: Answer, next: Answer) -> Answer {
         match (merged, next) {
             (error @ Answer::Error(_), _) | (_, error @ Answer::Error(_)) => error,
@@ -108,7 +112,8 @@ impl Merge {
             (Answer::Reply(merged), Answer::Reply(next)) => Answer::Reply(match self {
                 Self::FirstNotNull if is_null(&merged) => next,
                 Self::LogicalAnd if is_array(&merged) && is_array(&next) => {
-                    // The encoded arrays differ only in the digits `0` and `1`.
+                    // The encoded arrays differ only in the digits `0` and `1`, so their bytewise minimum is their
+                    // logical AND.
                     let lower =
                         merged.iter().zip(next.iter()).map(|(left, right)| *left.min(right));
                     lower.collect::<Vec<u8>>().into()

@@ -14,7 +14,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[ReadOnly, Fast],
         categories: &[Category::Keyspace],
         routing: Routing::AllKeysAsOperation,
-        // With several groups the router adds up their counts.
+        // `DBSIZE` needs a typed operation because the router of a sharded store adds up the counts of all Raft groups.
         to_operation: Some(|_| Ok(Some(Op::DbSize))),
         handler: dbsize,
         ..DEFAULTS
@@ -67,7 +67,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// `SWAPDB` moves every key while all other commands wait, so it refuses larger databases.
+/// The maximum combined size of the two databases of `SWAPDB`. The command has to move every key, and blocks all other
+/// commands meanwhile.
 const SWAP_KEYS_MAX: u64 = 10_000;
 const SWAP_BYTES_MAX: u64 = 32 << 20;
 

@@ -14,9 +14,10 @@ use crate::operation::{Op, OpError};
 /// A command's position in its [`Table`](crate::commands::table::Table).
 pub type CommandId = u16;
 
-/// Converts a command's name and arguments into a typed operation, or declines by returning `None`.
+/// Converts a command's name and arguments into a *typed operation*: a dedicated variant of `Op`, such as `Op::Get`. It
+/// returns `None` if the command is to be sent as raw arguments instead.
 ///
-/// It moves the arguments out of the slice only if it returns an operation.
+/// The function may move arguments out of the slice only if it returns an operation.
 pub type ToOperation = fn(&mut [Bytes]) -> Result<Option<Op>, CommandError>;
 
 /// The row of one command, or of one subcommand such as `client|kill`. `H` is the type of its handler.
@@ -48,8 +49,9 @@ pub struct Spec<H> {
     pub routing: Routing,
     /// How large the reply can be.
     pub reply_size: ReplySize,
-    /// Lets the front end send a typed [`Op`] instead of the arguments. New commands must not add typed operations, and
-    /// each row that sets this field explains why it needs one.
+    /// If set, the front end calls this function, and sends the typed [`Op`] that it returns instead of the raw
+    /// arguments. Do not add typed operations for new commands. Each row that sets this field has a comment that
+    /// explains why.
     pub to_operation: Option<ToOperation>,
     /// For a blocking command, how it waits for data.
     pub waiting: Option<&'static Waiting>,
@@ -90,13 +92,13 @@ pub enum Keys {
     FirstAndCounted,
     /// Every argument but the last is a key, as in `BLPOP`.
     AllButLast,
-    /// The keys are the first half of the arguments after `STREAMS`, which stands at this position or
-    /// later.
+    /// As in `XREAD`, the keys are the first half of the arguments that follow the keyword `STREAMS`. The number is the
+    /// earliest position that the keyword can have.
     Streams(usize),
     /// The first argument is a key, and so is the value of the last option `STORE`, as in `SORT`.
     FirstAndStored,
-    /// The first argument is a key, and so is the value of the last option `STORE` or `STOREDIST`, as in `GEORADIUS`.
-    /// The options begin at this position.
+    /// As in `GEORADIUS`, the first argument is a key, and so is the value of the last `STORE` or `STOREDIST` option.
+    /// The number is the position at which the options begin.
     FirstAndStoredFrom(usize),
     /// The first argument says how many pairs of a key and a value follow it, as in `MSETEX`.
     CountedPairs,
@@ -117,8 +119,9 @@ impl Keys {
 
 /// The largest reply that a command can have.
 ///
-/// The front end batches writes into one request only while the sum of their maximum reply sizes fits the request's
-/// reply limit. If a row understates its size, another client's command in the same request can fail.
+/// The front end combines the writes of several clients into one request, whose replies share one size limit. It adds a
+/// write only while the sum of the maximum reply sizes stays within that limit. If a command's row understates its
+/// reply size, another client's command in the same request can therefore fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReplySize {
@@ -132,8 +135,9 @@ pub enum ReplySize {
     ValuePerKey,
     /// Elements of a collection.
     ///
-    /// Only a little space is reserved for them. That is safe because these commands exist only at feature levels that
-    /// postpone a command when its batch has run out of reply space.
+    /// Such a reply can be large, but only a little space is reserved for it. That is safe because of the feature
+    /// levels at which these commands exist: if a batch runs out of reply space there, a command is postponed instead
+    /// of failing.
     Elements,
     /// The fixed amount of space that is reserved for a script's reply.
     Script,
@@ -217,11 +221,13 @@ impl<H> Spec<H> {
 
     /// Whether a store at this feature `level` rejects the command when it is full.
     ///
-    /// At levels with the rule `can_drain_when_full`, `LMOVE` and its variants are exempt, because a queue worker must
-    /// still be able to move a job to its list of active jobs.
+    /// Normally these are the commands with the flag `denyoom`. At levels where `Rules::can_drain_when_full` is set,
+    /// `LMOVE` and its variants are exempt, because a queue worker must still be able to move a job to its list of
+    /// active jobs.
     #[doc(hidden)]
     pub fn needs_room_at(&self, level: Level, arguments: &[impl AsRef<[u8]>]) -> bool {
-        /// Each move may create the destination key, so the exemption applies only if its name is short.
+        /// A move may create its destination key, whose name takes space. A move is therefore exempt only if that name
+        /// has at most this many bytes.
         const DESTINATION_BYTES_MAX: usize = 256;
 
         let only_moves = || {
@@ -318,7 +324,8 @@ impl<H> Spec<H> {
         }
     }
 
-    /// The position of each `BY` or `GET` pattern of `SORT`, from which it builds key names, and the option's name.
+    /// Finds the `BY` and `GET` options of a `SORT` command, whose patterns generate key names. Yields the position of
+    /// each pattern in `arguments`, together with the option's name. Yields nothing for other commands.
     pub(crate) fn key_patterns_in<'a>(
         &self,
         arguments: &'a [Bytes],
@@ -352,7 +359,7 @@ impl<H> Spec<H> {
                 let mut patterns = self.key_patterns_in(arguments).map(|(at, _)| &arguments[at]);
                 patterns.try_for_each(|pattern| scope.check_pattern(pattern)).map(|()| scope)
             }
-            // Any group can reply that the slot is invalid.
+            // If the slot number is invalid, the command may go to any Raft group, which then replies with the error.
             Routing::BySlot => {
                 Ok(arguments.get(2).and_then(|it| parse_slot(it)).map_or(Scope::Any, Scope::Slot))
             }
@@ -375,7 +382,8 @@ fn after_streams_keyword(arguments: &[Bytes]) -> usize {
     position
 }
 
-/// The position of the value of the last `STORE` or `STOREDIST`, among the options from the position `first` on.
+/// Finds the last `STORE` or `STOREDIST` option at or after the position `first`, and returns the position of its
+/// destination key.
 fn last_stored(arguments: &[Bytes], first: usize) -> Option<usize> {
     let stores = |at: &usize| {
         ["STORE", "STOREDIST"]

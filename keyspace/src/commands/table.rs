@@ -11,7 +11,8 @@ const SLOTS: usize = 4096;
 /// A set of command rows. They are sorted by name, so a command's subcommands directly follow it.
 pub struct Table<H> {
     rows: Vec<Spec<H>>,
-    /// A hash table of row ids, with linear probing: a row is in the first free slot among the [`slots_of`] its name.
+    /// A hash table from names to row ids, with linear probing. Each id is stored in the first slot that was free in
+    /// the probe sequence of its name (see [`slots_of`]).
     slots: Box<[Option<CommandId>; SLOTS]>,
 }
 
@@ -100,7 +101,8 @@ impl<H> Table<H> {
     }
 }
 
-/// The probe sequence for `name`: all slots, starting at a case-insensitive hash of its length and its first bytes.
+/// The probe sequence for `name`. It visits all slots of the hash table, starting at the name's hash. The hash ignores
+/// case, and covers the name's length and its first 16 bytes.
 fn slots_of(name: &[u8]) -> impl Iterator<Item = usize> {
     const HASHED_BYTES_MAX: usize = 16;
     const LOWER_CASE_BIT: u8 = 0x20;

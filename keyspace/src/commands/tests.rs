@@ -40,8 +40,8 @@ fn every_row_describes_its_command() {
     }
 }
 
-/// The groups whose commands need a key of their own type, each with a command that adds the element `_`
-/// to the key `?`.
+/// The command groups whose commands need a key of a particular type. Each has a template for a command that creates
+/// such a key, in which `?` stands for the key and `_` for an element.
 const TYPES: &[(Group, &str)] = &[
     (Group::Hash, "HSET ? _ 1"),
     (Group::HyperLogLog, "PFADD ? _"),
@@ -51,7 +51,8 @@ const TYPES: &[(Group, &str)] = &[
     (Group::Stream, "XADD ? * _ 1"),
 ];
 
-/// Gives `k` a small value, and `j` one with chunks, by repeating the command `adding`.
+/// Creates two keys by repeating the command template `adding`. `k` gets a small value, and `j` gets a value that is
+/// large enough to be split into chunks (separate records).
 fn fill(store: &mut TestStore, adding: &str) {
     let long = "x".repeat(5000);
     store.send("DEL k j");
@@ -72,8 +73,11 @@ fn fill(store: &mut TestStore, adding: &str) {
     }
 }
 
-/// A panic in the state machine would stop every peer, and stop it again at every start. A command
-/// whose row does not say that it writes runs as a read here, where a write panics.
+/// Runs commands with random arguments. None may panic, because a panic in the state machine would stop every replica,
+/// and would do so again at every restart.
+///
+/// A command that the command table does not flag as a write is executed as a read, where any write panics. So the test
+/// also finds missing write flags.
 #[test]
 fn no_arguments_make_a_command_panic_or_write_in_a_read() {
     const ROUNDS: usize = 700;
@@ -90,7 +94,8 @@ fn no_arguments_make_a_command_panic_or_write_in_a_read() {
         let own: Vec<_> = all.iter().copied().filter(|command| command.group == group).collect();
         fill(&mut store, adding);
 
-        // A round begins with the type's own commands, since the others soon overwrite its keys.
+        // Each round begins with commands for the keys' own data type, because commands for other types would soon
+        // overwrite the keys.
         for nth in 0..COMMANDS_PER_ROUND {
             let is_own = nth < COMMANDS_PER_ROUND / 2;
             let command = random.choice(if is_own { &own } else { &all }).unwrap();

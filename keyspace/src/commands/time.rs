@@ -4,7 +4,8 @@ use crate::commands::args::integer;
 use crate::commands::error::CommandError;
 use crate::operation::Expiry;
 
-/// The longest time to live, in milliseconds. Any Unix time of this century can be added to it.
+/// The longest time to live, in milliseconds. It is low enough that adding any Unix time of this century cannot
+/// overflow an `i64`.
 const TIME_TO_LIVE_MAX: i64 = i64::MAX - (1 << 42);
 
 /// The unit of a time argument, and the moment from which it counts.

@@ -108,8 +108,10 @@ fn read_fields(value: &[u8], steps: &[Step]) -> Reply {
     Reply::Array(steps.iter().map(|step| Reply::integer(step.field.read(value))).collect())
 }
 
-/// Parses the subcommands. As in Redis, a missing argument is a syntax error that takes precedence over the
-/// subcommand's other errors, so each is matched as a whole.
+/// Parses the subcommands `GET`, `SET`, `INCRBY` and `OVERFLOW`.
+///
+/// A slice pattern checks that a subcommand has all its arguments before any of them is parsed. So a missing argument
+/// is reported as a syntax error even if another argument of that subcommand is invalid, as in Redis.
 fn parse_steps(mut arguments: &[Bytes]) -> CommandResult<Vec<Step>> {
     let mut steps = Vec::new();
     let mut overflow = Overflow::Wrap;

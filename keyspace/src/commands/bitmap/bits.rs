@@ -89,7 +89,8 @@ fn setbit(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let value = context.data.get_or_empty(key)?;
     let previous = bit_at(value, offset);
     let len_needed = offset / 8 + 1;
-    // As in Redis, a call that changes nothing does not fail the transactions that watch the key.
+    // Skip the write if it would change nothing. As in Redis, such a call must not abort a transaction that watches the
+    // key.
     if previous != bit || value.len() < len_needed {
         context.data.edit(key, len_needed, |value| set_bit(value, offset, bit))?;
         context.data.notify(EventClass::STRING, "setbit", key);
@@ -220,8 +221,10 @@ fn parse_bit_range(arguments: &[Bytes], len: usize) -> CommandResult<Range<usize
     Ok(units.start * unit_bits..units.end * unit_bits)
 }
 
-/// Charges for searching `bits` of a value, and returns them. It charges before it reports a malformed range, because
-/// feature level 1 charges for that too.
+/// Charges the work budget for searching the range `bits` in a value of `value_len` bytes, and returns `bits`.
+///
+/// The charge is made even if `bits` is a parse error. Feature level 1 charges for the whole value in that case too,
+/// and the costs of a released level must not change.
 fn charge_search(
     data: &mut Database<'_>,
     value_len: usize,
@@ -232,7 +235,8 @@ fn charge_search(
     bits
 }
 
-/// Splits `bits` into the bits before its first whole byte, its whole bytes, and the bits after them.
+/// Splits the bit range `bits` into three parts: the bits before the first byte boundary, the whole bytes in the middle
+/// (as byte offsets), and the remaining bits at the end.
 fn split_at_bytes(bits: Range<usize>) -> (Range<usize>, Range<usize>, Range<usize>) {
     let start = bits.start.next_multiple_of(8).min(bits.end);
     let end = (bits.end / 8 * 8).max(start);

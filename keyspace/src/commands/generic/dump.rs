@@ -1,5 +1,5 @@
-//! `DUMP` and `RESTORE`. They use Redis's format (`rdb`), so that tools can copy keys from Redis
-//! and back.
+//! `DUMP` and `RESTORE`. Their payload is in Redis's RDB format (see the module `rdb`), so that tools can copy keys
+//! between Redis and Oarlock in both directions.
 
 use crate::commands::prelude::*;
 use crate::commands::time::TimeForm;

@@ -199,7 +199,7 @@ impl Conditions {
         Ok(wanted)
     }
 
-    /// Whether a key with the `old` deadline may get the `new` one.
+    /// Whether these conditions allow a key's expiry time to change from `old` to `new`. `None` means no expiry.
     pub(crate) fn allow(&self, clock: Clock, old: Option<u64>, new: Option<u64>) -> bool {
         let [old, new] = [old, new].map(|deadline| deadline.map(|it| clock.resolve(it)));
         if old.is_none() {
@@ -265,7 +265,8 @@ fn pexpiretime(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::Integer(report_deadline(&context.data, key, unix_millis)))
 }
 
-/// The deadline of `key` as `convert` expresses it; or [`NO_EXPIRY`], or [`NO_SUCH_KEY`].
+/// The expiry time of `key`, passed through `convert`. Returns [`NO_EXPIRY`] if the key does not expire, and
+/// [`NO_SUCH_KEY`] if it does not exist.
 fn report_deadline(data: &Database<'_>, key: &[u8], convert: impl FnOnce(u64) -> u64) -> i64 {
     let Some(value) = data.value(key) else { return NO_SUCH_KEY };
     let Some(deadline) = value.deadline else { return NO_EXPIRY };

@@ -28,10 +28,11 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// How many chunks of a collection are measured by default. The rest are assumed to have the same average size.
+/// The default for `SAMPLES`. A large collection is stored as many records (*chunks*), and only this many of them are
+/// measured. The other chunks are assumed to have the same average size.
 const SAMPLES_DEFAULT: usize = 64;
 
-/// A larger `SAMPLES` is reduced to this, and 0 stands for it.
+/// The maximum for `SAMPLES`. A larger count is reduced to this value, and a count of 0 selects it.
 const SAMPLES_MAX: usize = 100_000;
 
 /// `MEMORY USAGE key [SAMPLES count]`
@@ -58,7 +59,8 @@ fn usage(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::integer(bytes))
 }
 
-/// Estimates the length of all chunks of the collection at `key`, from its first `samples` chunks.
+/// Estimates the total size in bytes of the chunks (tree nodes) of the collection at `key`, by extrapolating from its
+/// first `samples` chunks.
 fn chunk_bytes(
     data: &Database<'_>,
     key: &[u8],

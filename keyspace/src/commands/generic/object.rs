@@ -1,5 +1,5 @@
-//! `OBJECT`, which reports Redis's internal properties of a value. Most of them do not exist here, so it replies as
-//! Redis would for a value that has just been set.
+//! `OBJECT`, which reports internal properties of a value in Redis, such as its encoding. Oarlock does not have most of
+//! these properties, so it replies as Redis would for a value that has just been written.
 
 use crate::collection::Dict;
 use crate::commands::hash::value::Hash;

@@ -1,8 +1,8 @@
 //! The pub/sub commands `PUBLISH` and `SPUBLISH`. They change no key, but go through the log so that subscribers on all
 //! nodes receive messages in the same order.
 //!
-//! The replicated state does not include subscribers, so the handler always replies 0. The front end substitutes its
-//! own count.
+//! The replicated state does not include subscribers, so the handler always replies that 0 subscribers received the
+//! message. The front end replaces that number with its own count of subscribers.
 
 use crate::commands::prelude::*;
 use crate::events::Message;

@@ -2,8 +2,9 @@
 //!
 //! The scan is used for monitoring. It is not a command, and never appears in the log.
 //!
-//! A long queue is stored in separate chunk records, which are in the same hash slot as its key. A scan that skips the
-//! slots without chunks therefore still finds every long queue, and avoids most keys if there are few such queues.
+//! A long queue stores its elements in separate records, called *chunks*, which are in the same hash slot as the
+//! queue's key. A hash slot without any chunks therefore contains no long queue. `QueueSearch::of_long` skips such
+//! slots, which avoids examining most keys if long queues are rare.
 
 use crate::bytes::Bytes;
 use crate::commands::list::value::List;
@@ -71,7 +72,8 @@ impl QueueSearch {
         self.position >= space_begin(DATABASES)
     }
 
-    /// Continues the scan for about as much work as examining `keys_max` keys, and returns the queues that it finds.
+    /// Continues the scan, and returns the queues that this step finds. The step ends when its total work is about that
+    /// of examining `keys_max` keys.
     pub fn advance(&mut self, keyspace: &Keyspace, keys_max: usize) -> Vec<Queue> {
         /// Measuring a queue takes about as long as looking at this many keys.
         const QUEUE_COST_KEYS: usize = 4;
@@ -101,7 +103,8 @@ impl QueueSearch {
         found
     }
 
-    /// The next range to scan: its first position, and the position after the end of its slot or database.
+    /// The next range of key positions to scan, as a start and an exclusive end. The range ends with the current
+    /// database. If slots without chunks are skipped, it ends with the next slot that has chunks.
     fn next_range(self, keyspace: &Keyspace) -> (u64, u64) {
         let here = KeyRef { position: self.position, bytes: &[] };
         let db = here.space();

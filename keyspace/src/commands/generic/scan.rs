@@ -1,5 +1,7 @@
-//! `SCAN`, `KEYS` and `RANDOMKEY`, which iterate over the keys of a database. Keys are ordered by
-//! their position, which the module `key` defines.
+//! `SCAN`, `KEYS` and `RANDOMKEY`, which iterate over the keys of a database.
+//!
+//! Keys are ordered by their *position*: a 64-bit number that consists of the key's database, its hash slot, and a hash
+//! of the key (see the module `key`).
 
 use std::mem;
 
@@ -19,7 +21,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[ReadOnly],
         routing: Routing::AllKeysAsOperation,
         reply_size: ReplySize::Unbounded,
-        // With several groups the router reads the cursor to find the next group.
+        // `SCAN` needs a typed operation because the router of a sharded store reads the cursor to choose the Raft
+        // group that is scanned next.
         to_operation: Some(scan_as_operation),
         handler: scan,
         ..DEFAULTS
@@ -34,7 +37,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         categories: &[Category::Dangerous],
         routing: Routing::AllKeysAsOperation,
         reply_size: ReplySize::Unbounded,
-        // With several groups the router concatenates their lists.
+        // `KEYS` needs a typed operation because the router of a sharded store concatenates the results of all Raft
+        // groups.
         to_operation: Some(keys_as_operation),
         handler: keys,
         ..DEFAULTS
@@ -53,14 +57,14 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// A cursor is a key's position without the database bits, shifted right by this many bits. That leaves 53 bits,
-/// because some clients store cursors as floating-point numbers.
+/// A `SCAN` cursor is a key's position without the database bits, shifted right by this many bits. The shift leaves 53
+/// bits, so the cursor stays exact in clients that store it as a floating-point number.
 const CURSOR_SHIFT: u32 = 5;
 
 /// Every cursor is below this number.
 const CURSOR_END: u64 = 1 << (u64::BITS - SPACE_BITS - CURSOR_SHIFT);
 
-/// Each slot has this many cursors, and they follow those of the slot before it.
+/// The number of cursor values that belong to one hash slot. The cursors of slot `n` start at `n` times this number.
 pub const CURSORS_PER_SLOT: u64 = CURSOR_END / SLOTS as u64;
 
 const COUNT_DEFAULT: u64 = 10;
@@ -72,7 +76,8 @@ const COUNT_MAX: i64 = 100_000;
 /// keys that follow a large gap.
 const RANDOM_CANDIDATES: usize = 16;
 
-/// The seed of `RANDOMKEY` changes after this many steps of work, so each call in a request gets a different one.
+/// The random seed of `RANDOMKEY` includes the work that the request has done so far, in units of this many steps.
+/// Several `RANDOMKEY` commands in one request therefore get different seeds.
 const SEED_STEPS: usize = 10;
 
 /// The arguments of `SCAN`.
@@ -107,8 +112,10 @@ fn scan(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     Ok(scan_reply(page.cursor, page.keys.into_iter().map(Reply::bulk).collect()))
 }
 
-/// `SCAN` with `TYPE` is not converted. Builds that support only feature level 1 do not know its typed operation, and
-/// the front end cannot be sure of the cluster's level.
+/// Converts `SCAN` into a typed operation, unless it has the option `TYPE`.
+///
+/// With `TYPE`, the command would need `Op::ScanKind`, which builds that support only feature level 1 do not know. The
+/// front end cannot be sure that the cluster has reached a higher level, so it sends the raw arguments instead.
 fn scan_as_operation(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {
     let scan = parse_scan(Args::of("scan", &arguments[1..]), Level::HIGHEST)?;
     Ok((!has_type_option(arguments)).then(|| scan.into_operation()))
@@ -118,8 +125,10 @@ fn has_type_option(arguments: &[Bytes]) -> bool {
     arguments.iter().skip(2).step_by(2).any(|option| option.eq_ignore_ascii_case(b"TYPE"))
 }
 
-/// The typed operation for `op` if that is `SCAN … TYPE`, so that a router can read its cursor. `level`
-/// returns a level that the cluster is sure to have reached.
+/// If `op` is a `SCAN` command with the option `TYPE`, returns the equivalent typed operation. The router of a sharded
+/// store needs that form to read the cursor.
+///
+/// `level` must return a feature level that the cluster has certainly reached.
 pub fn typed_scan_of(op: &Op, level: impl FnOnce() -> Level) -> Option<Op> {
     let Op::Command { db: 0, words, .. } = op else { return None };
     if !words.first()?.eq_ignore_ascii_case(b"SCAN") || !has_type_option(words) {
@@ -183,8 +192,9 @@ pub(crate) fn matching_keys(
 
 /// Examines `count` keys, starting at `cursor`, and returns those that match `pattern` and `kind`.
 ///
-/// Several keys can share a cursor value, and the next page cannot start in the middle of them. A page therefore also
-/// includes all remaining keys with the same cursor as its last key.
+/// A cursor has fewer bits than a key's position, so several keys can have the same cursor value. The next page cannot
+/// start in the middle of such a run of keys. A page therefore continues beyond `count` keys until the cursor value
+/// changes.
 pub(crate) fn read_page(
     data: &mut Database<'_>,
     cursor: u64,
@@ -227,13 +237,13 @@ pub(crate) fn read_page(
 
 /// `RANDOMKEY`
 fn randomkey(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    // Every peer must choose the same key, so the random number comes from the replicated state.
+    // All replicas must choose the same key, so the random number is derived from the replicated state.
     let data = &mut context.data;
     let work_so_far = (data.budget.spent().steps / SEED_STEPS) as u64;
     let seed = [data.clock.unix_micros(), data.index, data.budget.seed(work_so_far)];
     let random = hash(seed.map(u64::to_le_bytes).as_flattened());
 
-    // Collect the keys after a random position, and wrap around if they are too few.
+    // Collect the keys that follow a random position. If there are too few, continue at the start of the database.
     let mut candidates = Vec::new();
     for offset in [random >> SPACE_BITS, 0] {
         data.budget.charge(Work::BeginScan { pattern_len: 0 })?;

@@ -1,4 +1,5 @@
-//! The subcommands of `CLUSTER` that read the keys of one slot. The front end has the others.
+//! The subcommands of `CLUSTER` that read the keys of one hash slot. The front end handles all other subcommands
+//! itself.
 
 use crate::commands::prelude::*;
 use crate::commands::routing::parse_slot;
@@ -69,7 +70,8 @@ fn list_keys(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(data.bulks(keys_in(data, slot)?.take(count))?.into_array())
 }
 
-/// The keys of `slot` that have not expired. Each key that is looked at is charged.
+/// The keys in `slot` that have not expired. Every key that is examined is charged to the work budget, even an expired
+/// one.
 fn keys_in<'a>(
     data: &'a Database<'_>,
     slot: u16,

@@ -52,8 +52,8 @@ const SORT: DataCommand = DataCommand {
 enum Pattern<'a> {
     /// `#`: the element itself.
     Element,
-    /// `prefix*suffix` or `prefix*suffix->field`: the string, or the field of the hash, at the key
-    /// that has the element in place of the `*`.
+    /// `prefix*suffix` or `prefix*suffix->field`. Replacing the `*` with the element gives the name of a key. The value
+    /// is the string at that key or, with `->field`, that field of the hash at that key.
     Key { prefix: &'a [u8], suffix: &'a [u8], field: Option<&'a [u8]> },
     /// Any other pattern, which yields no value.
     Nothing,
@@ -69,7 +69,7 @@ impl<'a> Pattern<'a> {
         let prefix = &text[..star];
         let rest = &text[star + 1..];
 
-        // An arrow without a field after it belongs to the key.
+        // If no field name follows `->`, the arrow is part of the key's name.
         match rest.windows(ARROW.len() + 1).position(|window| window.starts_with(ARROW)) {
             Some(at) => {
                 Self::Key { prefix, suffix: &rest[..at], field: Some(&rest[at + ARROW.len()..]) }
@@ -115,11 +115,11 @@ struct Order<'a> {
 
 struct Options<'a> {
     order: Order<'a>,
-    /// Set by a `BY` without a `*`.
+    /// Whether sorting is skipped, which a client requests with a `BY` pattern that has no `*`.
     keeps_order: bool,
     offset: usize,
     count: usize,
-    /// The values that stand for each element in the result.
+    /// The patterns that produce the output for each element, such as those of the `GET` options.
     outputs: Vec<Pattern<'a>>,
     destination: Option<&'a Bytes>,
 }
@@ -192,7 +192,8 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The elements at `positions`, counted from the end if `is_reversed`. For a plain set, it returns all members.
+    /// The elements at `positions` in the collection's own order, counted from the end if `is_reversed`. A plain set
+    /// has no order, so both arguments are ignored for it, and all its members are returned.
     fn stored(&self, positions: Range<usize>, is_reversed: bool) -> Elements<'_> {
         let reversed = self.len() - positions.end..self.len() - positions.start;
         let (ranks, from) =
@@ -214,7 +215,8 @@ impl<'a> Source<'a> {
         let window = options.window(self.len());
         let order = match (self, options.keeps_order) {
             (_, false) => options.order,
-            // A set has no order to keep. Redis sorts it in this way for `STORE` and for scripts.
+            // The client asked for no sorting, but a set has no order of its own. Sort it as text, as Redis does for
+            // `STORE` and in scripts.
             (Self::Set(_), true) => Order { by: Pattern::Element, is_text: true, ..options.order },
             (_, true) => return Ok(self.stored(window, options.order.is_descending)),
         };
@@ -237,7 +239,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// An element with what it is compared by: first `number`, then `text`.
+/// An element with its sort key. Items are compared by `number` first, and then by `text`.
 struct Item<'d> {
     element: &'d [u8],
     number: f64,
@@ -288,8 +290,8 @@ fn sort(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(items.into_array())
 }
 
-/// The result as a list for `destination`, and its length. A missing value becomes an empty
-/// element.
+/// Builds the list that `SORT … STORE` writes to `destination`, and returns it with its length. If a `GET` pattern
+/// finds no value, the list gets an empty element.
 fn sorted_list(
     data: &Database<'_>,
     key: &[u8],

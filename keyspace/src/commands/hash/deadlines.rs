@@ -1,7 +1,9 @@
 //! The expiry times (deadlines) of one hash's fields, indexed both by field and by time.
 //!
-//! A relative deadline is stored as an offset from the hash's `origin`. Absolute deadlines are stored as times from
-//! `ABSOLUTE_TIMES` upwards, so they sort after all relative ones.
+//! There are two kinds of deadline. A *relative* deadline, as `HEXPIRE` sets it, is a time of the replicated clock. It
+//! is stored as an offset from a base time of the hash, `FieldTimes::origin`. An *absolute* deadline, as `HEXPIREAT`
+//! sets it, is a Unix time. It is stored with the constant `ABSOLUTE_TIMES` added, so all absolute deadlines sort after
+//! all relative ones. Up to feature level 3, a Unix time is converted to a relative deadline instead.
 
 use crate::clock::Clock;
 use crate::collection::field_times::{ABSOLUTE_TIMES, FieldTimes, NEVER};
@@ -11,11 +13,13 @@ use crate::operation::OpError;
 const TIME_BYTES: usize = 8;
 
 pub(super) struct Deadlines<'a> {
-    /// In memory, `last` is the latest time in the trees. The stored `last` is `NEVER` unless every field has a
-    /// deadline.
+    /// A summary of the deadlines, including the earliest time (`first`) and the latest (`last`).
+    ///
+    /// In memory, `times.last` is always the latest time in `by_time`. In the serialised summary, `last` is the time at
+    /// which the whole hash expires, so it is `NEVER` unless every field has a deadline.
     times: FieldTimes,
     by_field: Dict<'a>,
-    /// Each key is a time and a field.
+    /// The index by time. Each key is an encoded time followed by the field's name.
     by_time: BTree<'a>,
 }
 
@@ -73,7 +77,8 @@ impl<'a> Deadlines<'a> {
         Ok(self.by_time.at(chunks, rank)?.map(|element| element.key[TIME_BYTES..].to_vec()))
     }
 
-    /// How many fields expire before the time `millis` on the `clock`. `millis` must not be 0.
+    /// The number of fields that expire before `millis`, which is a time of the replicated `clock`. `millis` must not
+    /// be 0.
     pub(super) fn count_before(
         &self,
         chunks: &Chunks<'_>,
@@ -94,7 +99,8 @@ impl<'a> Deadlines<'a> {
         self.by_time.rank_of(chunks, &encode(ABSOLUTE_TIMES))
     }
 
-    /// Updates the `kind_boundary`: the last relative time and the first absolute time, if the hash has both kinds.
+    /// Recomputes `times.kind_boundary`. If the hash has both relative and absolute deadlines, that field holds the
+    /// latest relative time and the earliest absolute time. Otherwise it is `None`.
     fn update_kind_boundary(&mut self, chunks: &Chunks<'_>) -> Result<(), OpError> {
         self.times.kind_boundary = None;
         if self.times.first < ABSOLUTE_TIMES && ABSOLUTE_TIMES <= self.times.last {

@@ -1,4 +1,5 @@
-//! The commands that set, remove and report the expiry times of hash fields, and the other commands that take `FIELDS`.
+//! The commands that set, remove and report the expiry times of hash fields. `HGETDEL`, `HGETEX` and `HSETEX` are here
+//! too, because they take the same `FIELDS` argument.
 
 use super::options::{Lifetime, Options, parse_fields, take_deadline};
 use super::read::value_reply;
@@ -120,7 +121,8 @@ const REMOVED: i64 = 2;
 
 const BAD_COUNT: &str = "Number of fields must be a positive integer";
 
-/// `HEXPIRE key time [NX | XX | GT | LT] FIELDS count field [field …]`, with a time of any form.
+/// `HEXPIRE key time [NX | XX | GT | LT] FIELDS count field [field …]`, and its variants such as `HPEXPIREAT`. `form`
+/// gives the unit of `time`, and whether it is relative or absolute.
 fn set_deadlines(context: &mut Context<'_>, mut args: Args<'_>, form: TimeForm) -> CommandResult {
     let data = &mut context.data;
     let mut hash = Hash::open_or_new(data, args.take()?)?;
@@ -146,7 +148,8 @@ fn set_deadlines(context: &mut Context<'_>, mut args: Args<'_>, form: TimeForm) 
     Ok(integers(outcomes))
 }
 
-/// `HTTL key FIELDS count field [field …]`, for a time of any form. As in Redis, seconds are rounded up.
+/// `HTTL key FIELDS count field [field …]`, and its variants such as `HPEXPIRETIME`. `form` selects how the times are
+/// reported. As in Redis, seconds are rounded up.
 fn report_deadlines(
     context: &mut Context<'_>,
     mut args: Args<'_>,
@@ -265,7 +268,8 @@ fn hsetex(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::Integer(1))
 }
 
-/// The notification for fields that get this `deadline`.
+/// The keyspace notification for giving fields this `deadline`: `hdel` if it has already passed, and otherwise
+/// `hexpire`.
 fn event_of(data: &Database<'_>, deadline: u64) -> &'static str {
     if data.clock.millis_until(deadline) == 0 { "hdel" } else { "hexpire" }
 }

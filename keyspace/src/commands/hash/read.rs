@@ -229,7 +229,8 @@ fn pick_fields<'s>(
     count: i64,
     mut add: impl FnMut(Element<'s>) -> Result<(), OpError>,
 ) -> Result<(), OpError> {
-    /// Picking one field at random takes about as long as iterating over this many.
+    /// One random pick costs about as much as iterating over this many fields. If many fields are wanted, it is
+    /// therefore cheaper to collect all unexpired fields first.
     const FIELDS_PER_DRAW: usize = 4;
 
     let (dict, chunks) = hash.dict();

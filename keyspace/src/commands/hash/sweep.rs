@@ -1,7 +1,8 @@
 //! Active expiry of hash fields, and of keys with an absolute expiry time.
 //!
-//! Each log entry that advances the replicated clock removes a bounded number of them. They are found through
-//! *listings*: internal records that schedule a key to be examined at a certain time.
+//! Each log entry that advances the replicated clock runs a *sweep*, which removes a bounded number of expired fields
+//! and keys. The sweep finds them through *listings*: internal records that schedule a key to be examined at a certain
+//! time.
 
 use super::value::{Hash, HashBody};
 use crate::budget::Budget;
@@ -14,11 +15,11 @@ use crate::key::{Key, KeyRef};
 use crate::keyspace::Keyspace;
 use crate::listing::Listing;
 
-/// A sweep ends after this many steps: about 2 ms.
+/// The work limit of one sweep, in steps of about 20 ns each. It amounts to about 2 ms.
 const STEPS_MAX: usize = 100_000;
 
-/// The extra steps that a sweep gets for each operation in its log entry, so that expiry keeps up with the number of
-/// keys that an entry can write.
+/// The work limit of a sweep grows by this many steps for each operation in its log entry. A large entry can write many
+/// expiring keys, and expiry must keep up with those writes.
 const STEPS_PER_OP: usize = 400;
 
 impl Keyspace {
@@ -51,8 +52,9 @@ impl Keyspace {
     }
 }
 
-/// Removes whatever has expired at the key that the due listing `record` refers to. Creates a new listing if the key
-/// still has fields that will expire, or an absolute deadline.
+/// Processes the listing `record`, whose time has come: removes the key that it refers to if that has expired, or else
+/// the key's expired fields. If the key still has fields that will expire, or an absolute expiry time, it gets a new
+/// listing.
 ///
 /// Returns the number of fields removed.
 fn sweep_listed(data: &mut Database<'_>, record: &Key) -> usize {
@@ -71,7 +73,8 @@ fn sweep_listed(data: &mut Database<'_>, record: &Key) -> usize {
     if !keyspace.has_passed(first_deadline) {
         return 0;
     }
-    // This group does not own the slot, so some chunks of the hash may be missing.
+    // This Raft group does not own the key's slot, so it may hold only part of the hash's data. Examine the key again
+    // once the group owns the slot.
     if keyspace.is_foreign(key.slot()) {
         keyspace.list_as_overdue(&key);
         return 0;
@@ -94,7 +97,8 @@ fn sweep_listed(data: &mut Database<'_>, record: &Key) -> usize {
     remove_expired(data, key.bytes()).expect("only the limits of a budget fail a removal")
 }
 
-/// Removes at least one field, so that each sweep makes progress.
+/// Removes expired fields of the hash at `key` until the sweep reaches its work limit, and returns their number. The
+/// first expired field is removed regardless of that limit, so that every sweep makes progress.
 fn remove_expired(data: &mut Database<'_>, key: &[u8]) -> Result<usize, OpError> {
     let mut hash = Hash::open_or_new(data, key)?;
     let mut removed = 0;

@@ -1,4 +1,4 @@
-//! The commands on hashes, as dialogues.
+//! Tests of the commands on hashes. They list commands together with their expected replies.
 
 use crate::collection::tests::TestStore;
 use crate::operation::Protocol;

@@ -1,24 +1,24 @@
 //! The stored form of a hash: the expiry times of its fields, if any has one, followed by a dictionary of fields and
 //! values.
 //!
-//! An expired field is immediately invisible to all commands, and a later sweep deletes it. A hash whose fields have
-//! all expired cannot be opened.
+//! An expired field is immediately invisible to all commands, and active expiry (the module `sweep`) deletes it later.
+//! If all fields have expired, `Hash::open` treats the key as missing.
 
 use super::deadlines::Deadlines;
 use crate::collection::{Body, Chunks, Collection, Dict, Element};
 use crate::commands::prelude::*;
 
-/// The fields that the rows of all commands on hashes share.
+/// The defaults for the command-table rows of all commands on hashes.
 pub(super) const HASH: DataCommand =
     DataCommand { level: Level::TWO, group: Group::Hash, keys: Keys::FIRST, ..DEFAULTS };
 
 /// As in Redis, no field expires after this Unix time.
 pub(crate) const FIELD_UNIX_MILLIS_MAX: u64 = (1 << 46) - 1;
 
-/// An open hash.
+/// A hash that a command has opened for reading or changing.
 pub(crate) type Hash<'a> = Collection<'a, HashBody<'a>>;
 
-/// The root of a hash.
+/// The part of a hash that is stored in its key's own record: the roots of its trees.
 #[derive(Default)]
 pub(crate) struct HashBody<'a> {
     deadlines: Option<Box<Deadlines<'a>>>,
@@ -60,7 +60,8 @@ impl<'a> Hash<'a> {
         Ok(self.body.stored_len() - expired)
     }
 
-    /// The underlying dictionary, which includes expired fields. It is for helpers that several data types share.
+    /// The dictionary of fields and values, including expired fields. Helpers that several data types share, such as
+    /// `pick_from_dict`, work on this dictionary.
     pub(crate) fn dict(&self) -> (&Dict<'a>, &Chunks<'a>) {
         (&self.body.fields, &self.chunks)
     }
@@ -131,7 +132,7 @@ impl Hash<'_> {
         Ok(deadline)
     }
 
-    /// Whether the [dictionary](Self::dict) has `field` although it has expired.
+    /// Whether `field` has expired but has not been deleted yet, so that it is still in the [dictionary](Self::dict).
     #[inline]
     pub(super) fn is_expired(&self, field: &[u8]) -> Result<bool, OpError> {
         Ok(self.passed_deadlines().is_some() && self.has_passed(self.deadline_of(field)?))

@@ -147,7 +147,8 @@ fn hincrbyfloat(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult 
     let field = args.take()?;
     let increment_text = args.take()?;
 
-    // A bad increment is reported before a key of another type, so it is charged on its own.
+    // An invalid increment must be reported before a key of the wrong type. So the increment is charged to the budget
+    // and parsed here, separately from the stored number.
     float::charge_addition(data, [&[], increment_text])?;
     let increment = float::parse(increment_text);
     let increment = increment.ok_or_else(|| CommandError::new("value is not a valid float"))?;

@@ -26,10 +26,12 @@ type Group = [u8; 3];
 const GROUP_REGISTERS: usize = 4;
 const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS / GROUP_REGISTERS * size_of::<Group>();
 
-/// A value that would be longer is written in the dense encoding, as by default in Redis.
+/// The maximum size of a value in the sparse encoding. A larger value is written in the dense encoding. The limit is
+/// Redis's default for `hll-sparse-max-bytes`.
 const SPARSE_BYTES_MAX: usize = 3000;
 
-/// The lowest first byte of a long run of zeros, and of a run of ranks.
+/// The opcodes of the sparse encoding. A byte from `LONG_ZEROS` upwards begins a long run of zeros, and a byte from
+/// `RANKS` upwards is a run of registers with the same non-zero rank.
 const LONG_ZEROS: u8 = 0b0100_0000;
 const RANKS: u8 = 0b1000_0000;
 
@@ -47,7 +49,8 @@ pub(super) enum Encoding {
     Dense,
 }
 
-/// A string with a valid header. Its runs may still be corrupt.
+/// A stored HyperLogLog whose header has been validated. If it is sparse, the data after the header may still be
+/// corrupt.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stored<'a> {
     pub(super) encoding: Encoding,
@@ -84,8 +87,8 @@ impl<'a> Stored<'a> {
         Work::Registers { count }
     }
 
-    /// Merges this value into `registers`, keeping the maximum of each. Returns `None` if its runs do not cover exactly
-    /// all registers.
+    /// Merges this value into `registers`: each register becomes the maximum of its two values. Returns `None` if this
+    /// value is corrupt, which means that its sparse runs do not add up to exactly `REGISTERS` registers.
     pub(super) fn merge_into(self, registers: &mut Registers) -> Option<()> {
         if self.encoding == Encoding::Sparse {
             return merge_runs(self.body, &mut registers.0);
@@ -129,8 +132,8 @@ pub(super) fn raise_dense(bytes: &mut [u8], updates: &[Update]) {
     }
 }
 
-/// Encodes `registers` as the value that replaces `old`. It falls back to the dense encoding if the sparse one cannot
-/// hold them.
+/// Encodes `registers` as a string, reusing the header of the `old` value if there is one. If `encoding` is sparse but
+/// the registers do not fit into that encoding, the result is dense.
 pub(super) fn encode(
     old: Option<Stored<'_>>,
     registers: &Registers,

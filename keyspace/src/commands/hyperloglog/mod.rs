@@ -91,8 +91,8 @@ fn pfadd(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
 /// `PFCOUNT key [key …]`
 ///
-/// Redis writes the count back into the value as a cache. Here the command is read-only, so that it needs no log entry,
-/// but it does use a cached count that the value already has.
+/// Redis caches the count by writing it back into the value. Oarlock does not, so that the command stays read-only and
+/// needs no log entry. If the value already contains a valid cached count, that count is used.
 fn pfcount(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let data = &context.data;
     if let [key] = args.rest()
@@ -123,7 +123,8 @@ fn open<'a>(data: &'a Database<'_>, key: &[u8]) -> CommandResult<Option<Stored<'
     data.get(key)?.map(|bytes| Stored::parse(bytes).ok_or_else(invalid)).transpose()
 }
 
-/// The maximum of each register over `keys`. The encoding is dense if any key's is.
+/// Merges the values at `keys` by taking the maximum of each register. Also returns the encoding for the result, which
+/// is dense if any of the values is dense.
 fn union(data: &Database<'_>, keys: &[Bytes]) -> CommandResult<(Registers, Encoding)> {
     let mut registers = Registers::default();
     let mut encoding = Encoding::Sparse;

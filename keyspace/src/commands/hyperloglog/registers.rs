@@ -11,7 +11,7 @@ const INDEX_BITS: u32 = 14;
 
 pub(super) const REGISTERS: usize = 1 << INDEX_BITS;
 
-/// The other bits give the element's rank: one more than the number of zeros at their low end.
+/// The remaining bits of the hash give the element's *rank*: their number of trailing zeros, plus one.
 const RANK_BITS: u32 = u64::BITS - INDEX_BITS;
 
 /// The seed that Redis gives to the hash function.

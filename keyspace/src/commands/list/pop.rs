@@ -1,7 +1,7 @@
 //! The commands that take elements from an end of a list, and return them or move them to another list.
 //!
-//! The handler of a blocking command makes a single attempt. The front end does the blocking, so in a transaction or
-//! script the command never blocks.
+//! The handler of a blocking command, such as `BLPOP`, tries only once, and replies with null if there is no element.
+//! The front end does the waiting and the retries. In a transaction or script, the command therefore never blocks.
 
 use super::value::{End, LIST, List};
 use crate::commands::elements::{MultiPop, parse_count, parse_timeout};
@@ -237,7 +237,8 @@ fn pop_first<'a>(
 ) -> Result<Option<Popped<'a>>, OpError> {
     for key in keys {
         let Some(mut list) = List::open(data, key)? else { continue };
-        // The iterator is lazy, so the range is read only if the lease check needs the elements' lengths.
+        // If the popped elements will be leased (kept for redelivery), check first that the store has capacity for the
+        // lease. The iterator is lazy, so the elements are read only if that check needs their lengths.
         let wanted = std::iter::once_with(|| list.range(list.ranks_at(end, count))).flatten();
         data.check_delivery_capacity(wanted.map(|element| Ok(element?.len())))?;
         let mut reset_marks = std::mem::take(&mut list.body.reset_marks);

@@ -1,4 +1,4 @@
-//! The commands on lists, as dialogues.
+//! Tests of the commands on lists. They list commands together with their expected replies.
 
 use crate::collection::tests::TestStore;
 

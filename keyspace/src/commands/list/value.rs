@@ -1,18 +1,18 @@
-//! A list is one tree: a sequence of elements without keys.
+//! The stored form of a list: one B-tree whose elements have no keys, and are found by their rank (position).
 
 use std::ops::Range;
 
 use crate::collection::{BTree, Body, Collection, Element, ResetMarks};
 use crate::commands::prelude::*;
 
-/// The fields that the rows of all commands on lists share.
+/// The defaults for the command-table rows of all commands on lists.
 pub(super) const LIST: DataCommand =
     DataCommand { level: Level::TWO, group: Group::List, keys: Keys::FIRST, ..DEFAULTS };
 
-/// An open list.
+/// A list that a command has opened for reading or changing.
 pub(crate) type List<'a> = Collection<'a, ListBody<'a>>;
 
-/// The root of a list.
+/// The part of a list that is stored in its key's own record: the root of its tree, and its redelivery marks.
 #[derive(Default)]
 pub(crate) struct ListBody<'a> {
     elements: BTree<'a>,
@@ -78,7 +78,8 @@ impl List<'_> {
         self.body.elements.range(&self.chunks, ranks).map(|element| Ok(element?.value))
     }
 
-    /// The ranks of the elements that equal `wanted`, among the first `count` from `end`.
+    /// Compares the `count` elements nearest to `end` with `wanted`, and yields the rank (position) of each match,
+    /// starting at that end.
     pub(crate) fn ranks_of<'s>(
         &'s self,
         wanted: &'s [u8],
@@ -129,8 +130,8 @@ impl List<'_> {
         self.insert(if end == End::Left { 0 } else { self.len() }, value)
     }
 
-    /// Removes up to `count` elements at `end`, and returns them, outermost first. They are charged as a reply, so the
-    /// pop fails if they exceed the reply limit.
+    /// Removes up to `count` elements at `end`, and returns them in the order in which they were popped. The elements
+    /// count against the request's reply limit. If they exceed it, the pop fails.
     pub(crate) fn pop(&mut self, end: End, count: usize) -> Result<Items, OpError> {
         let ranks = self.ranks_at(end, count);
         let mut popped = Items::default();

@@ -1,8 +1,8 @@
 //! The script cache: the sources of scripts by their SHA-1.
 //!
-//! The cache is a database that clients cannot select, so snapshots and backups hold scripts just as
-//! they hold keys. A key is the hash in hexadecimal. Its value is one byte for the [`Origin`], followed
-//! by the source.
+//! The cache is stored as a hidden database, which clients cannot select. Snapshots and backups therefore contain
+//! scripts just as they contain keys. In that database, each key is a script's SHA-1 in hexadecimal. The value is one
+//! byte for the [`Origin`], followed by the script's source.
 
 use crate::database::Database;
 use crate::key::{Key, SCRIPTS, Value, space_begin};
@@ -34,7 +34,8 @@ impl Keyspace {
     }
 }
 
-/// Caches a script. If it is cached already, only `SCRIPT LOAD` after `EVAL` changes anything.
+/// Adds a script to the cache. If the script is already cached, nothing changes, with one exception: `SCRIPT LOAD`
+/// upgrades the origin of a script that `EVAL` has cached.
 pub(super) fn insert(data: &mut Database<'_>, hash: &str, source: &[u8], origin: Origin) {
     let key = Key::new(SCRIPTS, hash.as_bytes(), None);
     let changed = data.index;
@@ -62,13 +63,14 @@ pub(super) fn clear(data: &mut Database<'_>) {
     data.keyspace_mut().clear(SCRIPTS);
 }
 
-/// Whether the cache is filled to this many quarters of one of its limits.
+/// Whether the cache has reached `quarters` quarters of its capacity, either in the number of scripts or in bytes.
 fn is_filled_to(keyspace: &Keyspace, quarters: u64) -> bool {
     let total = &keyspace.tree.counted()[SCRIPTS];
     total.records >= SCRIPTS_MAX / 4 * quarters || total.bytes >= BYTES_MAX / 4 * quarters
 }
 
-/// Evicts scripts until a quarter of the cache is free: first those from `EVAL`, and within each origin the oldest.
+/// Evicts scripts until a quarter of the cache is free. Scripts from `EVAL` are evicted before those from
+/// `SCRIPT LOAD`. Among scripts of the same origin, the oldest goes first.
 fn evict(keyspace: &mut Keyspace) {
     let origin_and_age = |value: Value<&[u8]>| (value.bytes.first().copied(), value.changed);
     let records = keyspace.tree.iter_from(space_begin(SCRIPTS));

@@ -1,8 +1,11 @@
 //! The connection and server commands, such as `PING` and `SELECT`, as a script sees them.
 //!
-//! For a client, the front end handles these commands. A script runs in the state machine, which has no connection and
-//! must behave the same on every node. It therefore gets its own versions of a few commands, and an error for the rest.
-//! These replies determine what a log entry does, so they must not change when the front end's commands do.
+//! When a client sends one of these commands, the front end handles it. A script, however, runs in the state machine,
+//! which has no connection and must behave the same on every node. This module therefore has separate implementations
+//! of a few commands for scripts, and rejects the rest.
+//!
+//! A script's writes can depend on these replies, so replaying the log must reproduce them. They must not change when
+//! the front end's implementations change.
 
 use std::sync::LazyLock;
 
@@ -25,7 +28,7 @@ static ANSWERED: &[DataCommand] = &[
     DataCommand { name: "echo", arity: Exactly(2), handler: echo, ..CONNECTION },
     DataCommand { name: "ping", arity: AtLeast(1), handler: ping, ..CONNECTION },
     DataCommand { name: "select", arity: Exactly(2), handler: select, ..CONNECTION },
-    // As in Redis, a script does not wait, and counts no replica.
+    // As in Redis, `WAIT` does not block in a script. It reports that 0 replicas have acknowledged.
     DataCommand {
         name: "wait",
         arity: Exactly(3),

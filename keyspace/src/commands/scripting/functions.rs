@@ -1,7 +1,8 @@
 //! `FUNCTION` and `FCALL`. A function runs as a script does, within the same limits.
 //!
-//! A Redis Cluster client sends each change of the function libraries to every master. In a sharded store, repeating a
-//! change that has already been made therefore succeeds.
+//! A Redis Cluster client sends each change of the function libraries to every master, but Oarlock has only one set of
+//! libraries for the whole cluster. A sharded store therefore receives the same change several times, and replies with
+//! success to the repetitions.
 
 use super::run;
 use crate::commands::error::quoted;
@@ -165,7 +166,8 @@ fn restore(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::ok())
 }
 
-/// Gives the store the `libraries` together with the `new` ones, if they fit.
+/// Adds the `new` libraries to `libraries`, and stores the result. Fails without storing anything if the result exceeds
+/// a limit.
 fn add_and_store(
     data: &mut Database<'_>,
     mut libraries: Libraries,
@@ -181,8 +183,10 @@ fn add_and_store(
     Ok(())
 }
 
-/// Checks the total steps for loading libraries. The stored libraries and a restore share this limit, so that every
-/// dump can be restored.
+/// Fails if `load_steps`, the total cost of loading a set of libraries, exceeds `LIBRARIES_STEPS_MAX`.
+///
+/// The same limit applies to the stored libraries and to one `FUNCTION RESTORE`, so that the output of `FUNCTION DUMP`
+/// can always be restored.
 fn check_steps(load_steps: u64) -> CommandResult<()> {
     if load_steps > LIBRARIES_STEPS_MAX {
         return Err(CommandError::new(format!(
@@ -192,8 +196,10 @@ fn check_steps(load_steps: u64) -> CommandResult<()> {
     Ok(())
 }
 
-/// Removes the library with the same name as `new`. Returns whether that is a replacement which needs the `REPLACE`
-/// option.
+/// Removes the library with the same name as `new` from `libraries`, if there is one.
+///
+/// Returns true if the client needs the option `REPLACE` for that. In a sharded store, the option is not needed if the
+/// old library has identical code.
 fn remove_other_version(data: &Database<'_>, libraries: &mut Libraries, new: &Library) -> bool {
     let old = libraries.remove(new.name.as_bytes());
     old.is_some_and(|old| old.code != new.code || !data.keyspace().sharding.is_on)
@@ -224,7 +230,8 @@ fn flush(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     Ok(Reply::ok())
 }
 
-/// A copy for the command to change, so that a failure leaves the libraries as they were.
+/// Copies the stored libraries, and charges the budget for the copy. Commands change this copy, so that a failure
+/// leaves the stored libraries untouched.
 fn copy_libraries(data: &Database<'_>) -> Result<Libraries, OpError> {
     let libraries = data.keyspace().settings().libraries();
     data.budget.charge(Work::Sort { count: libraries.function_count(), len: 0 })?;
@@ -298,7 +305,8 @@ fn stats(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     Ok(Reply::map([("running_script", Reply::Null), ("engines", Reply::map([("LUA", counts)]))]))
 }
 
-/// `FUNCTION KILL` and `SCRIPT KILL`. Commands run one at a time, so no script runs while this command does.
+/// `FUNCTION KILL` and `SCRIPT KILL`. They always fail with `NOTBUSY`: the state machine runs one command at a time, so
+/// no script can be running now.
 pub(super) fn kill(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     Err(CommandError::with_code("NOTBUSY", "No scripts in execution right now."))
 }

@@ -1,4 +1,5 @@
-//! Executes the commands that a script calls with `redis.call`, and reports their cost in steps to the interpreter.
+//! Executes the commands that a script calls with `redis.call`. The cost of each command is reported to the Lua
+//! interpreter in *steps* (units of work of about 20 ns), and counts against the script's step limit.
 
 use oarlock_lua as lua;
 use oarlock_sync::large_work;
@@ -20,7 +21,8 @@ const COMPARISONS_PER_STEP: usize = 4;
 pub(super) struct Host<'a, 'b> {
     pub(super) context: &'a mut Context<'b>,
     pub(super) may_write: bool,
-    /// Used up to feature level 3: present while the store is full and the script may not add data.
+    /// `Some` while the store is over its size limit, and the script's commands may not add data. Only feature levels
+    /// up to 3 use this field.
     pub(super) full: Option<Full>,
     /// In a sharded store, the scope of the script's declared keys. The script may not access any other slot.
     pub(super) declared_scope: Option<Scope>,
@@ -49,7 +51,8 @@ impl lua::Host for Host<'_, '_> {
             (Ok(()), Err(_)) => (self.run_connection_command(&arguments), ""),
         };
 
-        // At feature level 1 the budget does not count these bytes, so request the large-work permit here.
+        // A script that has written much data needs the process-wide permit for memory-heavy work. Normally the budget
+        // requests that permit, but at feature level 1 the budget does not count written bytes.
         large_work::need(self.written_bytes());
 
         let written_bytes = self.written_bytes() - written_before;
@@ -110,15 +113,18 @@ impl lua::Host for Host<'_, '_> {
 }
 
 impl Host<'_, '_> {
-    /// Whether copying the `arguments` would take too much memory. A script can pass one long string many times, and
-    /// with extra budget its step limit does not prevent that.
+    /// Whether the `arguments` of a command together exceed the script's memory limit, so that they must not be copied.
+    ///
+    /// A script can pass the same long string many times. Its step limit normally bounds the total. But at feature
+    /// levels where a script earns extra steps by reading data, that bound is too weak.
     fn are_too_long(&self, arguments: &[&[u8]]) -> bool {
         let budget = &self.context.data.budget;
         let bytes: usize = arguments.iter().map(|argument| argument.len()).sum();
         budget.rules.gives_credit && bytes > budget.script_bytes_max()
     }
 
-    /// Fails if the script's user may not run this command. Also returns the steps of the check.
+    /// Checks the ACL permissions of the script's user for this command. Returns the result of the check, and its cost
+    /// in steps.
     fn check_permissions(&self, arguments: &[Bytes]) -> (CommandResult<()>, u64) {
         let Some(user) = &self.context.user else { return (Ok(()), 0) };
         let level = self.context.data.level();
@@ -168,7 +174,8 @@ impl Host<'_, '_> {
             return Err(full.error.into());
         }
 
-        // As in Redis, a script that has begun to write may finish, so that it does not stay half done.
+        // As in Redis, a full store stops rejecting a script's commands after the script's first write. Otherwise the
+        // script could be left half done.
         self.full.take_if(|_| command.writes());
         let db = self.context.data.db;
         if let Some(keyspace) = self.context.data.writable() {

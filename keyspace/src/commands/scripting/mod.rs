@@ -6,9 +6,11 @@
 //! A script that raises an error keeps the writes that it has made, as in Redis. A script that exceeds a limit is
 //! rolled back.
 //!
-//! `cache` stores scripts by their hash, `run` runs a script within its limits, and `host` executes the commands that
-//! it calls. A build without the Cargo feature `scripts` still has these commands in its table, so that it recognises a
-//! script in its log, but it cannot run one.
+//! The submodule `cache` stores scripts by their hash, `run` runs a script within its limits, and `host` executes the
+//! commands that the script calls.
+//!
+//! A build without the Cargo feature `scripts` cannot run scripts. Its command table still contains the scripting
+//! commands, so that it can recognise a script in its log.
 
 mod cache;
 #[cfg(feature = "scripts")]
@@ -139,11 +141,11 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// Whether `command` runs a script that declares that it may add data: its shebang line has neither `no-writes` nor
-/// `allow-oom`.
+/// Whether `command` must be treated as adding data, judging by the flags of the script that it runs. That is the case
+/// if the script declares neither `no-writes` nor `allow-oom`.
 ///
-/// `script` is the source, the hash or a function's name. If the script has no shebang line or is not found, the
-/// command's own `denyoom` flag decides.
+/// `script` is the command's first argument: a source, a SHA-1 or a function's name. If the script has no shebang line
+/// or is not found, the result is whether `command` itself has the flag `denyoom`.
 pub(crate) fn declares_growth(data: &Database<'_>, command: &DataCommand, script: &[u8]) -> bool {
     let has_excuse = has_flag(data, command, script, &[b"no-writes", b"allow-oom"]);
     has_excuse.map_or(command.has(DenyOom), |has_excuse| !has_excuse)
@@ -155,14 +157,16 @@ pub(crate) fn allows_oom(data: &Database<'_>, command: &DataCommand, arguments: 
         == Some(true)
 }
 
-/// Whether the `script` of `command` has one of these `flags`; `None` unless it is a function, or has a shebang line.
+/// Whether the script or function that `command` runs declares one of these `flags`. `script` is the command's first
+/// argument. Returns `None` if the script is not found, or has no shebang line in which it could declare flags.
 fn has_flag(
     data: &Database<'_>,
     command: &DataCommand,
     script: &[u8],
     flags: &[&[u8]],
 ) -> Option<bool> {
-    /// The search is bounded because no budget is charged for it. A shebang line with all flags is much shorter.
+    /// Only this many bytes of the source are searched, because the search is not charged to the work budget. Even a
+    /// shebang line with all flags is much shorter.
     const SEARCHED_BYTES_MAX: usize = 256;
 
     let source = match command.name {

@@ -1,19 +1,21 @@
-//! Converts replies between the store's type and that of `oarlock-lua`, which knows no store.
+//! Converts between this crate's `Reply` and the reply type of `oarlock-lua`. That crate has its own type because it
+//! does not depend on the store.
 
 use oarlock_lua::Reply as LuaReply;
 
 use crate::reply::{Reply, Shape};
 
-/// Passes the reply of a command to the script that called it. A list is streamed one item at a time, so that a
-/// long one is never unpacked as a whole.
+/// Passes the reply of a command to the script that called it. An array, set or map is handed over one item at a time,
+/// so that a long reply is never decoded into memory all at once.
 #[derive(Default)]
 pub(super) struct ReplyStream {
-    /// The remaining items of each list that has begun, the innermost last.
+    /// A stack of iterators, one for each nested list that is being streamed. The innermost list is last.
     lists: Vec<Box<dyn Iterator<Item = Reply>>>,
 }
 
 impl ReplyStream {
-    /// The reply for the script. A list is empty, and [`next_item`](Self::next_item) gives its items.
+    /// Starts streaming `reply`, and returns its top-level value. An array, set or map is returned empty, and the
+    /// script's interpreter then fetches its items with [`next_item`](Self::next_item).
     pub(super) fn begin(&mut self, reply: Reply) -> LuaReply {
         self.lists.clear();
         self.convert(reply)

@@ -82,15 +82,17 @@ pub(super) fn from_library(
     run(context, &script, input, access)
 }
 
-/// Runs the `code` of a library, and charges the steps for that.
+/// Runs the top-level `code` of a function library, which registers its functions. The steps for that are charged to
+/// the budget.
 pub(super) fn load_library(context: &mut Context<'_>, code: &[u8]) -> CommandResult<Library> {
     let all_steps = steps_max(context).min(lua::STEPS_MAX);
     let steps = steps_left(context).min(all_steps);
     load_within(context, code, steps, all_steps)
 }
 
-/// Like [`load_library`], but allows the highest step limit that the original load can have had. The caller limits the
-/// total for all libraries.
+/// Like [`load_library`], but for `FUNCTION RESTORE`. The library may have been loaded originally under a higher
+/// `script-max-steps`, so it gets the highest step limit that any load can have. The caller limits the total steps for
+/// all restored libraries.
 pub(super) fn restore_library(context: &mut Context<'_>, code: &[u8]) -> CommandResult<Library> {
     let steps = match context.data.budget.allowance {
         Allowance::Full | Allowance::Shared => lua::STEPS_MAX,
@@ -99,7 +101,10 @@ pub(super) fn restore_library(context: &mut Context<'_>, code: &[u8]) -> Command
     load_within(context, code, steps, lua::STEPS_MAX)
 }
 
-/// Loads a library within `steps`. `all_steps` is the limit that it would have if it ran alone, as a slow command.
+/// Loads a library, allowing it at most `steps`.
+///
+/// `all_steps` is the limit that the load has with a full budget. `steps` may be lower, for example in a command's
+/// short first attempt. If the load fails only because of that lower limit, it can be retried.
 fn load_within(
     context: &mut Context<'_>,
     code: &[u8],
@@ -147,7 +152,8 @@ pub(super) fn check_and_hash(context: &mut Context<'_>, source: &[u8]) -> Comman
     Ok(script.hash().to_owned())
 }
 
-/// Parses `key-count [key …] [argument …]`, and adds the script's random seed and its limit of steps.
+/// Parses `key-count [key …] [argument …]` into the input of a script. The input also gets the script's random seed and
+/// its step limit.
 fn parse_input<'a>(
     context: &Context<'_>,
     mut args: Args<'a>,
@@ -182,7 +188,8 @@ fn dialect(context: &Context<'_>) -> lua::Dialect {
     context.data.rules().script_dialect
 }
 
-/// Compiles `source`. Only a failure is charged here; otherwise, compilation is charged when the script runs.
+/// Compiles `source`. The cost of compiling is charged here only if compilation fails. Otherwise it is charged later,
+/// as part of running the script.
 fn compile(context: &mut Context<'_>, source: &[u8]) -> CommandResult<Script> {
     if lacks_steps_to_compile(context, source, false) {
         return Err(out_of_steps(context));
@@ -231,7 +238,8 @@ fn run_and_encode(
 ) -> CommandResult {
     let has_all_steps = input.steps >= steps_max(context);
     let may_write = script.declares_writes().unwrap_or(access == Access::ReadWrite);
-    // A script with a shebang line has passed the check of `maxmemory` before it began.
+    // A script with a shebang line was checked against `maxmemory` as a whole before it started, so its individual
+    // commands are not checked again.
     let full = context.full.filter(|_| script.declares_writes().is_none());
     let is_sharded = context.data.keyspace().sharding.is_on;
     let declared_scope = is_sharded.then(|| Scope::from_keys(input.keys).unwrap_or(Scope::Any));
@@ -247,7 +255,9 @@ fn run_and_encode(
     context.data.budget.is_out_of_steps |= finished.reply == Err(lua::Exceeded::Steps);
 
     if finished.reply == Err(lua::Exceeded::Memory) {
-        // After the fast attempt, the script runs again with extra budget, which may include the memory it needs.
+        // If this was only the fast attempt (the first run, with a small budget), report it as out of steps, so that
+        // the script runs again as a slow command. It can then earn extra budget, which may include the memory that it
+        // needs.
         let budget = &mut context.data.budget;
         budget.is_out_of_steps |= budget.allowance == Allowance::Trial && budget.rules.gives_credit;
         if budget.allowance != Allowance::Trial {
@@ -291,10 +301,11 @@ fn limit_error(context: &Context<'_>, script: &Script, limit: lua::Exceeded) -> 
     ))
 }
 
-/// Fails if the request has no space for a script's reply of `len` bytes.
+/// Fails if a script's reply of `len` bytes does not fit into what is left of the request's reply limit.
 ///
-/// The front end has reserved [`SCRIPT_REPLY_BYTES`] for each script. When the budget is shared, a longer reply must
-/// leave half of the request's reply limit free for the other operations.
+/// The front end has reserved [`SCRIPT_REPLY_BYTES`] for each script. If all operations of the request share one
+/// budget, a longer reply uses space that the other operations may need. It is then accepted only if it leaves half of
+/// the reply limit unused.
 fn check_room_for_reply(context: &Context<'_>, len: usize) -> CommandResult<()> {
     let is_shared = context.data.budget.allowance == Allowance::Shared;
     let left_for_others =
@@ -304,7 +315,7 @@ fn check_room_for_reply(context: &Context<'_>, len: usize) -> CommandResult<()> 
         return Ok(());
     }
 
-    // A read needs no `TRYAGAIN`: after `AnswerTooLarge` the front end sends it again by itself.
+    // Only a write needs `TRYAGAIN`. If a read fails with `AnswerTooLarge`, the front end retries it automatically.
     let is_write = context.data.index > 0;
     let unused = || Budget::shared(context.data.rules(), context.data.budget.limits);
     if is_shared && is_write && unused().has_room_for_answer(needed) {
@@ -314,8 +325,10 @@ fn check_room_for_reply(context: &Context<'_>, len: usize) -> CommandResult<()> 
     Err(OpError::AnswerTooLarge.into())
 }
 
-/// The error for a script that ran out of steps without having had its full limit. A batch postpones the script instead
-/// of returning this error.
+/// The error for a script that ran out of steps, but had been given fewer than the configured maximum.
+///
+/// The function also marks the budget as out of steps. If the request is a `Batch`, the script is then postponed and
+/// runs again with a larger budget, so the client does not see this error.
 fn out_of_steps(context: &mut Context<'_>) -> CommandError {
     context.data.budget.is_out_of_steps = true;
     let message = "other scripts of the same batch took too many steps; nothing was done";

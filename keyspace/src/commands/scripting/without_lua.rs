@@ -1,7 +1,8 @@
 //! Replaces `run` in a build without the Cargo feature `scripts`.
 //!
 //! The front end of such a build rejects scripts, and its state machine stops at a log entry that contains one. These
-//! functions can therefore be reached only by a read from another node.
+//! functions are therefore called only for a read-only script that another node has forwarded, because a read has no
+//! log entry.
 
 use crate::commands::prelude::*;
 use crate::libraries::Library;

@@ -92,10 +92,12 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// The memory that a command needs to remember one member: a reference, allowing for the growth of its table.
+/// The bytes that are charged for remembering one member. The command stores only a slice reference, and the factor
+/// allows for the spare capacity of the vector or hash table.
 const NOTED_MEMBER_BYTES: usize = 3 * sizes::SLICE_BYTES;
 
-/// Finds the members of a result. A missing key is `None` among the sets.
+/// A function that computes the members of an intersection, a union or a difference. In its input, `None` stands for a
+/// key that does not exist.
 type Combine = for<'s> fn(&'s [Option<Set<'s>>], &Budget) -> Result<Vec<&'s [u8]>, OpError>;
 
 /// `SINTER key [key …]`
@@ -179,7 +181,7 @@ fn intersection<'s>(
     common_members(sets).map(|member| noted(member?, budget)).collect()
 }
 
-/// The members of the smallest set that all others have.
+/// The intersection of `sets`. It iterates over the smallest set, and looks up each member in all the other sets.
 fn common_members<'s>(
     sets: &'s [Option<Set<'s>>],
 ) -> impl Iterator<Item = Result<&'s [u8], OpError>> {
@@ -215,7 +217,8 @@ fn union<'s>(sets: &'s [Option<Set<'s>>], budget: &Budget) -> Result<Vec<&'s [u8
 fn difference<'s>(sets: &'s [Option<Set<'s>>], budget: &Budget) -> Result<Vec<&'s [u8]>, OpError> {
     let [Some(first), others @ ..] = sets else { return Ok(Vec::new()) };
 
-    // Either iterate over each other set or look up single members in it, whichever is less work.
+    // Minimise the work for each subtracted set. If it is no larger than `first`, collect its members in `excluded`. If
+    // it is larger, look up the members of `first` in it instead.
     let (smaller, larger): (Vec<_>, Vec<_>) =
         others.iter().flatten().partition(|other| other.len() <= first.len());
     let mut excluded = Seen::default();
@@ -264,7 +267,7 @@ impl<'s> Seen<'s> {
         budget.charge(Work::FindSeen { len: member.len() })?;
         let is_new = self.0.insert(member);
         if is_new {
-            // The table hashes its members again as it grows.
+            // Charge a second time, because the hash table rehashes its members when it grows.
             budget.charge(Work::FindSeen { len: member.len() })?;
             noted(member, budget)?;
         }

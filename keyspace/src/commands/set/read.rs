@@ -127,8 +127,9 @@ fn sscan(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let cursor = parse_cursor(args.take()?)?;
     let Some(set) = Set::open(data, key)? else { return Ok(scan_reply(0, Vec::new())) };
 
-    // As in Redis, a small set of integers is returned as one sorted page. A scan that began while the set was larger
-    // keeps following its cursor, so that it repeats no member.
+    // As in Redis, a small set of integers is returned as one sorted page. That applies only to a new scan. A scan that
+    // began while the set was larger keeps using its cursor, because the whole set would repeat members that the client
+    // already has.
     if cursor == 0
         && let Some(integers) = set.sorted_integers()?
     {

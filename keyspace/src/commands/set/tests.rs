@@ -1,4 +1,4 @@
-//! The commands on sets, as dialogues.
+//! Tests of the commands on sets. They list commands together with their expected replies.
 
 use std::collections::BTreeSet;
 

@@ -4,17 +4,18 @@ use crate::budget::Budget;
 use crate::collection::{Body, Chunks, Collection, Dict};
 use crate::commands::prelude::*;
 
-/// Redis keeps a set of up to this many integers sorted, and applications rely on seeing that order.
+/// Redis returns the members of a set in numeric order if all are integers and there are at most this many.
+/// Applications rely on that order, so Oarlock reproduces it.
 const SORTED_INTEGERS_MAX: usize = 512;
 
-/// The fields that the rows of all commands on sets share.
+/// The defaults for the command-table rows of all commands on sets.
 pub(super) const SET: DataCommand =
     DataCommand { level: Level::TWO, group: Group::Set, keys: Keys::FIRST, ..DEFAULTS };
 
-/// An open set.
+/// A set that a command has opened for reading or changing.
 pub(crate) type Set<'a> = Collection<'a, SetBody<'a>>;
 
-/// The root of a set.
+/// The part of a set that is stored in its key's own record: the root of its dictionary.
 #[derive(Default)]
 pub(crate) struct SetBody<'a>(Dict<'a>);
 
@@ -39,7 +40,8 @@ impl<'a> Set<'a> {
         self.body.0.len()
     }
 
-    /// The dictionary, for the functions that several types share.
+    /// The dictionary of members. Helpers that several data types share, such as `pick_from_dict`, work on this
+    /// dictionary.
     pub(crate) fn dict(&self) -> (&Dict<'a>, &Chunks<'a>) {
         (&self.body.0, &self.chunks)
     }
@@ -92,7 +94,7 @@ impl<'a> Set<'a> {
         self.body.0.remove(&mut self.chunks, member)
     }
 
-    /// Removes all members at once. The set may only be closed afterwards.
+    /// Removes all members at once. Afterwards, the caller must not do anything with the set except `close` it.
     pub(super) fn clear(&mut self) {
         self.body = SetBody::default();
     }

@@ -116,8 +116,8 @@ fn spop(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(if count.is_some() { popped.into_set() } else { popped.into_first() })
 }
 
-/// Removes up to `count` random members, and returns them. They are charged as a reply, so the pop fails if they exceed
-/// the reply limit.
+/// Removes up to `count` random members, and returns them. The members count against the request's reply limit. If they
+/// exceed it, the pop fails.
 fn pop(data: &mut Database<'_>, key: &[u8], count: usize) -> Result<Items, OpError> {
     let mut popped = Items::default();
     let Some(mut set) = Set::open(data, key)?.filter(|_| count > 0) else { return Ok(popped) };

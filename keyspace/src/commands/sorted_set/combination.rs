@@ -13,7 +13,8 @@ use crate::commands::prelude::*;
 use crate::commands::set::value::Set;
 use crate::level::sizes;
 
-/// The memory of one member in a hash table or vector, allowing for a capacity that has just doubled.
+/// The bytes that are charged for one member in a hash table or vector. The factor 2 allows for a container that has
+/// just doubled its capacity.
 const SLOT_BYTES: usize = 2 * sizes::SCORED_BYTES;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -115,8 +116,8 @@ impl<'a> Combination<'a> {
         mut inputs: Vec<Input<'a>>,
         aggregate: Aggregate,
     ) -> Self {
-        // An intersection iterates over its smallest input. The order also affects how sums are rounded, and matches
-        // Redis.
+        // Sort the inputs by size, because an intersection iterates over the first one. The order also affects the
+        // rounding of summed scores, and Redis uses the same order.
         if operation != Operation::Difference {
             budget.count(Work::Sort {
                 count: inputs.len(),
@@ -172,9 +173,11 @@ impl<'a> Combination<'a> {
         Ok(members)
     }
 
-    /// Iterates over the inputs that are smaller than the first, and looks members up in the larger ones.
+    /// Computes the members of the first input that are in no other input.
     ///
-    /// The cost of each input is thus bounded by the smaller of its own length and the first input's.
+    /// Inputs that are smaller than the first are collected in a hash set of excluded members. Larger inputs are not
+    /// iterated: the members of the first input are looked up in them instead. The cost of each input is thus bounded
+    /// by the smaller of its own length and the first input's length.
     fn difference(&self) -> Result<Vec<Scored<'_>>, OpError> {
         let first = &self.inputs[0];
         let (smaller, larger): (Vec<_>, Vec<_>) =

@@ -1,7 +1,7 @@
 //! The commands that take the members with the lowest or the highest scores from a sorted set.
 //!
-//! The handler of a blocking command makes a single attempt. The front end does the blocking, so in a transaction or
-//! script the command never blocks.
+//! The handler of a blocking command, such as `BZPOPMIN`, tries only once, and replies with null if there is no member.
+//! The front end does the waiting and the retries. In a transaction or script, the command therefore never blocks.
 
 use super::replies::Layout;
 use super::value::{End, SORTED_SET, SortedSet};
@@ -181,7 +181,8 @@ fn pop_first<'a>(
     for key in keys {
         let Some(mut set) = SortedSet::open(data, key)? else { continue };
         let ranks = end.within(0..set.len(), 0, count);
-        // The iterator is lazy, so the range is read only if the lease check needs the members' lengths.
+        // If the popped members will be leased (kept for redelivery), check first that the store has capacity for the
+        // lease. The iterator is lazy, so the members are read only if that check needs their lengths.
         let wanted = std::iter::once_with(|| set.range(ranks.clone(), end)).flatten();
         data.check_delivery_capacity(wanted.map(|it| Ok(size_of::<f64>() + it?.member.len())))?;
         let items = layout.items(data, set.range(ranks.clone(), end))?;

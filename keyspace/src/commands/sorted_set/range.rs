@@ -90,7 +90,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// The count of `LIMIT` that Redis accepts even in a range by index.
+/// The `LIMIT` count that means "no limit". It is the only count that Redis accepts for a range by index.
 const UNLIMITED: i64 = -1;
 
 /// Which options a command takes.
@@ -164,7 +164,7 @@ impl<'a> Query<'a> {
     fn ranks(&self, set: &SortedSet<'_>) -> Result<Range<usize>, OpError> {
         let ranks = self.span.ranks(set)?;
         Ok(match self.span {
-            // The indexes count from the end at which the command begins.
+            // For a reversed range, the indexes count from the highest score downwards.
             Span::Indexes(..) => self.from.within(0..set.len(), ranks.start, ranks.len()),
             Span::Between(..) => self.from.within(ranks, self.offset, self.count),
         })

@@ -210,8 +210,8 @@ fn zrandmember(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(items?.into_array())
 }
 
-/// `ZSCAN key cursor [MATCH pattern] [COUNT count]`. As in Redis, a small set is one page, in the
-/// order of the scores.
+/// `ZSCAN key cursor [MATCH pattern] [COUNT count]`. As in Redis, a small set is returned as a single page, sorted by
+/// score.
 fn zscan(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let data = &context.data;
     let key = args.take()?;
@@ -222,8 +222,8 @@ fn zscan(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         items.extend([data.bulk(member)?, Reply::bulk(score_text(data, score)?)]);
         Ok(())
     };
-    // A scan that is under way keeps following its cursor even if the set has become small, so that it repeats no
-    // member.
+    // A large set is scanned with a cursor. So is a set that has become small during the scan, because returning the
+    // whole set would repeat members that the client already has.
     if let Some(scores) = set.scores().filter(|_| cursor != 0 || set.len() > SMALL_LEN_MAX) {
         return scan_dict((scores, &set.chunks), cursor, args, |element, items| {
             add(Scored { member: element.key, score: score::from_bytes(element.value) }, items)

@@ -1,6 +1,7 @@
 //! The three ways to specify a range of members: by index, by score and lexicographically.
 //!
-//! Each is converted to a range of ranks, so counting or skipping members takes logarithmic time.
+//! Each form is converted to a range of *ranks*, which are positions in the set's sort order. The tree can find a rank
+//! in logarithmic time, so counting or skipping members does not iterate over them.
 
 use std::ops::Range;
 
@@ -113,8 +114,8 @@ impl<'a> Boundary<'a> {
     }
 }
 
-/// Parses the score of a bound. Unlike in `ZADD`, Redis treats an empty text as 0, skips leading spaces, and rounds a
-/// number that is out of range.
+/// Parses a score that bounds a range. Redis is more lenient here than in `ZADD`: it treats an empty text as 0, skips
+/// leading spaces, and rounds a number that is out of range.
 fn parse_bound(argument: &[u8]) -> Option<f64> {
     if argument.is_empty() {
         return Some(0.0);
@@ -132,7 +133,8 @@ fn count_members_below(set: &SortedSet<'_>, member: &[u8]) -> Result<usize, OpEr
         return set.count_below(&Scored { member, score }.key());
     }
 
-    // The scores differ, so a search by key is impossible. Use a binary search by rank instead.
+    // The members have different scores. The tree is ordered by score first, so it cannot be searched by member alone.
+    // Use a binary search over the ranks instead.
     let mut candidates = 0..set.len();
     while !candidates.is_empty() {
         let middle = candidates.start.midpoint(candidates.end);

@@ -1,4 +1,4 @@
-//! The commands on sorted sets, as dialogues and against a plain model.
+//! Tests of the commands on sorted sets. They compare the replies with expected texts, or with those of a simple model.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! A sorted set is a tree that is sorted by score and member, and a dictionary that finds the score
-//! of a member.
+//! The stored form of a sorted set. It consists of a B-tree that is ordered by score and member, and a dictionary that
+//! maps each member to its score.
 //!
-//! A small set has no dictionary. Searching its single leaf is as fast as searching a small dictionary, and without the
-//! dictionary each change copies half as many bytes.
+//! A small set has no dictionary, and its tree is a single leaf. Searching that leaf is as fast as searching a small
+//! dictionary, and without the dictionary each change copies half as many bytes.
 //!
 //! ```text
 //! the tree:        each key is a score (`score::to_bytes`) and a member; the values are empty
@@ -18,18 +18,19 @@ use crate::collection::{BTree, Body, Builder, Closed, Collection, Dict, Element,
 use crate::commands::prelude::*;
 use crate::level::sizes;
 
-/// The fields that the rows of all commands on sorted sets share.
+/// The defaults for the command-table rows of all commands on sorted sets.
 pub(super) const SORTED_SET: DataCommand =
     DataCommand { level: Level::TWO, group: Group::SortedSet, keys: Keys::FIRST, ..DEFAULTS };
 
-/// A set gets a dictionary when it has more members than this, or more than one leaf. Removing single members does not
-/// remove the dictionary.
+/// A set gets its dictionary of scores once it has more members than this, or once its tree has more than one leaf. The
+/// set keeps the dictionary if it later shrinks by the removal of individual members.
 pub(super) const SMALL_LEN_MAX: usize = 128;
 
-/// An open sorted set.
+/// A sorted set that a command has opened for reading or changing.
 pub(crate) type SortedSet<'a> = Collection<'a, SortedSetBody<'a>>;
 
-/// The roots of a sorted set.
+/// The part of a sorted set that is stored in its key's own record: the roots of its tree and its dictionary, and its
+/// redelivery marks.
 #[derive(Default)]
 pub(crate) struct SortedSetBody<'a> {
     order: BTree<'a>,
@@ -91,7 +92,8 @@ pub(crate) enum End {
 }
 
 impl End {
-    /// The ranks of up to `count` members of `ranks`, after the first `offset` from this end.
+    /// Applies `LIMIT offset count` to the range `ranks`. Starting at this end of the range, it skips `offset` ranks,
+    /// and returns up to `count` of the following ones.
     pub(super) fn within(self, ranks: Range<usize>, offset: usize, count: usize) -> Range<usize> {
         let offset = offset.min(ranks.len());
         let count = count.min(ranks.len() - offset);
@@ -217,7 +219,8 @@ impl SortedSet<'_> {
         Ok(true)
     }
 
-    /// Removes the members at `ranks`, which must be in range, and closes the set with these `reset_marks`.
+    /// Removes the members at `ranks`, which must be in range, and closes the set so that it can be saved.
+    /// `reset_marks` become the set's redelivery marks (see `ResetMarks`).
     pub(super) fn close_without(
         mut self,
         ranks: Range<usize>,
@@ -225,7 +228,8 @@ impl SortedSet<'_> {
     ) -> Result<Closed, OpError> {
         self.body.reset_marks = reset_marks;
         if ranks.len() == self.len() {
-            // This deletes the key, and so leaves its chunks to the garbage list.
+            // Saving an empty set deletes its key. The tree's nodes need not be removed here, because garbage
+            // collection frees them later.
             self.body = SortedSetBody::default();
             return Ok(self.close());
         }
@@ -248,7 +252,8 @@ impl SortedSet<'_> {
         Ok(self.close())
     }
 
-    /// Takes the redelivery marks (see `ResetMarks`) that remain valid if the members at `ranks` are removed.
+    /// Moves the redelivery marks (see `ResetMarks`) out of the set, and returns those that stay valid once the members
+    /// at `ranks` are removed. The caller passes them on to `close_without`.
     pub(super) fn take_marks_outside(
         &mut self,
         ranks: Range<usize>,
@@ -262,7 +267,8 @@ impl SortedSet<'_> {
         Ok(marks)
     }
 
-    /// Copies the tree's keys at `ranks`, so that the caller can change chunks while it iterates over them.
+    /// Copies the tree's keys at `ranks`. An iterator over the tree would borrow the set, so a caller that changes the
+    /// set while it goes through the keys needs this copy.
     pub(super) fn copy_keys(&self, ranks: Range<usize>) -> Result<Vec<Vec<u8>>, OpError> {
         let mut keys = Vec::new();
         for element in self.body.order.range(&self.chunks, ranks) {

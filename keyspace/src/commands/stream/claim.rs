@@ -53,7 +53,8 @@ struct ClaimParameters {
     is_id_only: bool,
 }
 
-/// A consumer that is claiming entries. Its seen time is the current time.
+/// The state of one `XCLAIM` or `XAUTOCLAIM` command. `consumer.seen_millis` has already been set to the current time,
+/// so the methods use it as their clock.
 struct Claimer<'a> {
     stream: Stream<'a>,
     group: ConsumerGroup<'a>,
@@ -102,7 +103,7 @@ impl Claimer<'_> {
     }
 }
 
-/// Takes the integer that an error message calls `what`.
+/// Takes the next argument as an integer. `what` is the argument's name for the error message.
 fn take_number(args: &mut Args<'_>, what: &str) -> CommandResult<i64> {
     parse_integer(args.take()?).ok_or_else(|| {
         let command = args.command().to_uppercase();

@@ -110,7 +110,8 @@ impl Trimming {
         Err(syntax_error(problem))
     }
 
-    /// Trims `stream`, and returns how many entries were removed. The only effect of `~` is to limit that number.
+    /// Trims `stream`, and returns how many entries were removed. With `~` (approximate trimming), the number of
+    /// removed entries is capped, but the trimming is otherwise exact.
     fn apply(&self, stream: &mut Stream<'_>) -> Result<usize, OpError> {
         let surplus = match self.keep {
             None => 0,

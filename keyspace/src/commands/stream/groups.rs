@@ -1,7 +1,8 @@
 //! The consumer groups of a stream, with their consumers and their pending entries.
 //!
-//! All of them are stored in one sorted tree, so a stream's value has only two tree roots, regardless of the number of
-//! groups. Each group and consumer has a number, which other elements use instead of its name.
+//! Groups, consumers and pending entries are all stored in one sorted tree. Together with the tree of entries, a stream
+//! therefore has only two trees, however many groups it has. Each group and each consumer gets a number, and other
+//! elements of the tree refer to it by that number instead of by name.
 //!
 //! ```text
 //! key                     value
@@ -12,8 +13,9 @@
 //! group 'p' id            a pending entry: its consumer, delivery time, delivery count
 //! ```
 //!
-//! Numbers are varints, and an absent optional number is omitted from the end. No varint is a prefix of another, so the
-//! elements of one group, or of one consumer, are adjacent in the tree.
+//! Numbers are encoded as varints. An optional number comes last in its value, and is omitted if it is absent. No
+//! varint is a prefix of another, so all keys that begin with the same group's number are adjacent in the tree. The
+//! same holds for the keys of one consumer's pending entries.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -30,7 +32,8 @@ use crate::level::sizes;
 /// The key or the value of an element.
 type Buffer = SmallVec<[u8; 48]>;
 
-/// The beginning of the key of each group. No group has the number 0.
+/// The prefix of the tree keys under which groups are stored by name. All other keys begin with a group's number, which
+/// is never 0.
 const GROUPS: &[u8] = &[0];
 
 const CONSUMERS: u8 = b'c';
@@ -80,7 +83,8 @@ impl<'n> ConsumerGroup<'n> {
         Self { name, number, last_id, entries_read: take_optional(value) }
     }
 
-    /// A key of the group: its number, `tag`, a consumer's number if there is one, and `rest`.
+    /// Builds a tree key that belongs to this group. It consists of the group's number, the `tag`, the number of the
+    /// `consumer` if one is given, and `rest`.
     fn key(&self, tag: u8, consumer: Option<u64>, rest: &[u8]) -> Buffer {
         let mut key = varints([self.number]);
         key.push(tag);
@@ -202,8 +206,8 @@ impl Stream<'_> {
         Ok(consumer)
     }
 
-    /// Finds or creates the consumer that asks for entries at `now_millis`. Also returns the keyspace notification if
-    /// it was created.
+    /// Finds the consumer `name`, or creates it, and sets its seen time to `now_millis`. If the consumer is new, the
+    /// name of the keyspace notification for its creation is returned too.
     ///
     /// The caller must [store](Self::put_consumer) the consumer afterwards.
     pub(super) fn touch_consumer<'n>(
@@ -271,7 +275,8 @@ impl Stream<'_> {
         Ok(self.get(&group.pending_key(id))?.map(|value| Pending::decode(id, value)))
     }
 
-    /// The pending entries with these ids, in order: those of `owner`, or else all of the group.
+    /// The group's pending entries whose ids are in the range `ids`, in ascending order. If `owner` is given, only that
+    /// consumer's entries are returned.
     pub(crate) fn pending_in(
         &self,
         group: &ConsumerGroup<'_>,
@@ -369,8 +374,10 @@ impl Stream<'_> {
         self.body.groups.remove_range(&mut self.chunks, ranks)
     }
 
-    /// The ranks of the keys that begin with `prefix`. A prefix ends with a tag or a varint, so its last byte is below
-    /// 128 and can be incremented without overflow.
+    /// The ranks of the tree keys that begin with `prefix`.
+    ///
+    /// The end of the range is found by incrementing the last byte of the prefix. That cannot overflow, because a
+    /// prefix ends with a tag or a varint, whose last byte is below 128.
     fn ranks_with_prefix(&self, prefix: &[u8]) -> Result<Range<usize>, OpError> {
         let mut after = Buffer::from_slice(prefix);
         after[prefix.len() - 1] += 1;

@@ -59,8 +59,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
 /// The number of items that `FULL` shows of each list, unless the client gives a count.
 const FULL_COUNT_DEFAULT: usize = 10;
 
-/// The number of entries in one node of Redis's radix tree. This store has no such tree, so the `radix-tree-*` fields
-/// are computed from this number.
+/// The number of stream entries in one node of Redis's radix tree. Oarlock has no such tree, so `XINFO` estimates the
+/// `radix-tree-*` fields from the stream's length and this number.
 const ENTRIES_PER_REDIS_NODE: usize = 100;
 
 /// `XINFO STREAM key [FULL [COUNT count]]`
@@ -105,7 +105,7 @@ fn stream(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(charged_map(&stream, fields)?)
 }
 
-/// A group for `FULL`, with up to `count` items in each list of pending entries.
+/// Describes a group for `XINFO STREAM … FULL`. Each list of pending entries is limited to `count` items.
 fn full_group(
     stream: &Stream<'_>,
     summary: &StreamSummary,

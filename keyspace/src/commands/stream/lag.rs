@@ -1,7 +1,8 @@
 //! How many entries a consumer group has read, and how many it has yet to read.
 //!
-//! Both numbers are based on the count of all entries ever added, so they are unknown if deleted entries may lie in the
-//! range concerned. The rules match those of Redis, because clients use these numbers to scale their workers.
+//! These are the fields `entries-read` and `lag` of `XINFO GROUPS`. Both are derived from the number of entries ever
+//! added to the stream. If `XDEL` may have deleted entries in the range that has to be counted, the result is unknown.
+//! The rules match those of Redis, because clients use these numbers to scale their workers.
 
 use super::groups::ConsumerGroup;
 use super::id::StreamId;
@@ -37,7 +38,8 @@ impl StreamSummary {
         let Some(first_id) = self.first_id.filter(|_| self.history.entries_added > 0) else {
             return Some(0);
         };
-        // All entries are ahead of the group, because trimming has overtaken it or it has read nothing yet.
+        // Every entry of the stream is still unread. Either the group has read nothing yet, or trimming has removed all
+        // entries that it has read.
         if group.last_id.max(self.history.max_deleted_id) < first_id {
             return Some(self.len.cast_signed());
         }
@@ -47,12 +49,14 @@ impl StreamSummary {
         Some(self.history.entries_added.wrapping_sub(read).cast_signed())
     }
 
-    /// Whether the highest deleted id is at or after both `id` and the stream's first entry.
+    /// Whether `XDEL` may have left a gap at or after `id`. Deletions before the stream's first entry do not count as
+    /// gaps.
     fn has_gap_from(&self, id: StreamId) -> bool {
         self.first_id.is_some_and(|first_id| first_id.max(id) <= self.history.max_deleted_id)
     }
 
-    /// How many entries were ever added with an id up to `id`. This can be computed only at either end of the stream.
+    /// The number of entries ever added to the stream whose id is at most `id`, or `None` if that is unknown. It can be
+    /// computed only if `id` is at one end of the stream, because deleted entries are not recorded individually.
     pub(crate) fn added_up_to(&self, id: StreamId) -> Option<u64> {
         let History { last_id, entries_added, .. } = self.history;
         if entries_added == 0 || id == last_id {

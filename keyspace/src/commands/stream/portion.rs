@@ -6,9 +6,11 @@
 use crate::budget::{Allowance, Budget};
 use crate::commands::prelude::*;
 
-/// A shortened reply uses the available reply space divided by this number, shared among all its streams.
+/// A shortened reply may use the available reply space divided by this number. The streams of the command share that
+/// amount.
 ///
-/// It is then small enough for the session to keep it, in case the request is retried.
+/// The reply is then small enough to be kept in the client's session, which stores replies for the deduplication of
+/// retried requests.
 const ROOM_DIVISOR: usize = 8;
 
 /// The reply space for the entries of one stream.
@@ -18,15 +20,18 @@ pub(super) struct Portion {
 }
 
 impl Portion {
-    /// Calls `read` without a limit. If the reply is too large, calls it again with an equal share for each of the
-    /// `streams`. `read` must have no side effects.
+    /// Calls `read` with an unlimited portion. If the reply is too large, calls it again with a limited portion, which
+    /// is the same for each stream. `streams` is the number of streams that the command reads.
+    ///
+    /// Because `read` may be called twice, it must have no side effects.
     pub(super) fn all_or_some<T>(
         data: &Database<'_>,
         streams: usize,
         read: impl Fn(Self) -> CommandResult<T>,
     ) -> CommandResult<T> {
         let room = data.budget.answer_bytes_left.get();
-        // With a smaller allowance, the command is postponed instead, and gets more reply space when it runs again.
+        // Shorten the reply only if the command has its final budget. With the smaller budget of a first attempt, the
+        // command is postponed instead, and gets more reply space when it runs again.
         let may_shorten = data.rules().reads_streams_in_portions
             && matches!(data.budget.allowance, Allowance::Full | Allowance::Shared);
 
@@ -44,7 +49,8 @@ impl Portion {
         }
     }
 
-    /// Yields the first of `entries`, and then more until their replies have used up this portion of `budget`.
+    /// Limits `entries` to this portion. The iterator always yields the first entry. It stops once the replies that the
+    /// caller has charged to `budget` since this call exceed the portion.
     pub(super) fn of<I: Iterator>(
         self,
         entries: I,

@@ -1,6 +1,7 @@
 //! `XREAD` and `XREADGROUP`, which read several streams from an id on.
 //!
-//! Their handlers make a single attempt. The front end does the blocking, using the rules in the module `wait`.
+//! The handlers try only once, and never block. For the option `BLOCK`, the front end does the waiting and the retries,
+//! with the help of the functions in the module `wait`.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 
@@ -53,7 +54,8 @@ fn xread(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     Ok(reply_by_key(found, context.protocol))
 }
 
-/// The keys that have entries for `XREAD`, each with a `portion` of those.
+/// Reads the streams of an `XREAD` request. For each stream that has matching entries, returns its key and as many of
+/// those entries as fit into `portion`.
 fn read(
     data: &Database<'_>,
     request: &Request<'_>,
@@ -109,7 +111,8 @@ fn read_for_group<'r>(
 ) -> CommandResult<GroupRead<'r>> {
     let names = request.reader.ok_or(CommandError::Syntax)?;
 
-    // A key may appear twice, and no stream is saved until all have been read, so each is opened only once.
+    // The request may name a key twice, and no stream is saved until all have been read. So each stream is opened only
+    // once, and a second read of it sees the changes of the first.
     let mut streams = BTreeMap::new();
     let mut events = Vec::new();
     let mut found = Vec::new();
@@ -139,7 +142,8 @@ fn read_for_group<'r>(
     Ok(GroupRead { found, closed: streams.into_values().map(Stream::close).collect(), events })
 }
 
-/// Opens one of many streams that a command changes, and charges for the copy of its value.
+/// Opens the stream at `key`, and charges the budget for the memory of the open stream. `XREADGROUP` keeps all its
+/// streams open at once, so that memory adds up.
 fn open_charged<'a>(data: &'a Database<'a>, key: &[u8]) -> Result<Option<Stream<'a>>, OpError> {
     let stream = Stream::open(data, key)?;
     let value_len = data.value(key).map_or(0, |value| value.bytes.len());
@@ -147,7 +151,8 @@ fn open_charged<'a>(data: &'a Database<'a>, key: &[u8]) -> Result<Option<Stream<
     Ok(stream)
 }
 
-/// A consumer that is reading a stream. Its seen time is the current time.
+/// The state of one consumer's read from one stream. `consumer.seen_millis` has already been set to the current time,
+/// so the methods use it as their clock.
 struct Reader<'s, 'a> {
     stream: &'s mut Stream<'a>,
     group: ConsumerGroup<'s>,

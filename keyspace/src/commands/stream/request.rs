@@ -10,9 +10,10 @@ use crate::level::Rules;
 /// The end of the error of `XREADGROUP` for a missing stream or group.
 pub(super) const GROUP_ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
 
-/// The longest `BLOCK` timeout. Redis refuses a timeout whose end does not fit into 63 bits of Unix milliseconds.
+/// The longest `BLOCK` timeout.
 ///
-/// This limit leaves room for any realistic current time, so that the result depends only on the arguments.
+/// Redis rejects a timeout if adding it to the current Unix time in milliseconds overflows an `i64`. This constant
+/// assumes a fixed, generous bound for the current time instead, so that the check depends only on the arguments.
 const BLOCK_MILLIS_MAX: i64 = i64::MAX - (1 << 42);
 
 /// The arguments of `XREAD` or `XREADGROUP`.
@@ -110,7 +111,8 @@ pub(super) fn parse_read_id(
     }
 }
 
-/// Parses the id after which `XREADGROUP` reads a consumer's pending entries, and returns the id that follows it.
+/// Parses an id argument of `XREADGROUP`. An explicit id asks for the consumer's pending entries after that id, so the
+/// result is the next higher id, at which the read starts.
 ///
 /// `None` means that the client asks for new entries: with `>` or, as in Redis, with the highest possible id.
 pub(super) fn parse_pending_start(

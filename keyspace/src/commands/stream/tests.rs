@@ -1,4 +1,4 @@
-//! The commands on streams, as dialogues.
+//! Tests of the commands on streams. They list commands together with their expected replies.
 
 use crate::bytes::Bytes;
 use crate::collection::tests::TestStore;

@@ -1,5 +1,6 @@
-//! A stream is two sorted trees and a few counters. One tree has the entries, and the other has all
-//! that belongs to consumer groups (`groups`).
+//! The stored form of a stream: two sorted trees and a few counters. One tree holds the entries. The other holds the
+//! consumer groups, their consumers and their pending entries (see the module `groups`). In the layout below, `var` is
+//! a varint.
 //!
 //! ```text
 //! body:   var var  the last id          an entry's key:    its id, as 16 bytes
@@ -17,23 +18,24 @@ use crate::collection::{BTree, Body, Collection, Element};
 use crate::commands::prelude::*;
 use crate::encoding::{put_varint, take_varint};
 
-/// The fields that the rows of all commands on streams share.
+/// The defaults for the command-table rows of all commands on streams.
 pub(super) const STREAM: DataCommand =
     DataCommand { level: Level::TWO, group: Group::Stream, keys: Keys::FIRST, ..DEFAULTS };
 
 /// The length of a field or a value takes at most this many bytes.
 const LENGTH_BYTES_MAX: usize = 5;
 
-/// The first of three conditions for trimming by copying (see `trim`): at least this many entries are removed.
+/// `Stream::trim` can copy the remaining entries instead of removing the old ones. It does so only if at least this
+/// many entries are removed. The next two constants are additional conditions.
 const COPYING_TRIM_LEN_MIN: usize = 10_000;
 
-/// The second condition: at least this many entries are removed for each one that remains.
+/// `Stream::trim` copies only if at least this many entries are removed for each one that remains.
 const REMOVED_PER_COPIED: usize = 32;
 
-/// The third condition: the copy needs at most this much memory.
+/// `Stream::trim` copies only if the copy of each tree needs at most this much memory.
 const COPY_BYTES_MAX: usize = 16 << 20;
 
-/// An open stream.
+/// A stream that a command has opened for reading or changing.
 pub(crate) type Stream<'a> = Collection<'a, StreamBody<'a>>;
 
 /// The counters and the roots of a stream.
@@ -203,8 +205,9 @@ impl Stream<'_> {
 
     /// Removes the oldest `count` entries.
     ///
-    /// Removing a range reads every branch node above it, which takes seconds for gigabytes on disk. If only a few
-    /// entries remain, they are copied instead, and the whole old stream is left to garbage collection.
+    /// Removing a range from the tree reads every branch node above that range, which takes seconds if the stream has
+    /// gigabytes on disk. So if only a few entries remain, they are copied into a new tree instead, and garbage
+    /// collection frees the whole old stream later.
     pub(super) fn trim(&mut self, count: usize) -> Result<(), OpError> {
         let chunks = &mut self.chunks;
         let StreamBody { entries, groups, .. } = &mut self.body;
@@ -244,7 +247,8 @@ pub(super) fn array_of<T>(
     items.map(|item| reply_to(item?)).collect::<Result<_, _>>().map(Items::into_array)
 }
 
-/// Charges `budget` for one item of a reply. The items of a nested array must already have been charged.
+/// Charges `item` against the reply limit of `budget`, and returns it. If `item` is an array, the caller must already
+/// have charged its elements.
 pub(super) fn charged(budget: &Budget, item: Reply) -> Result<Reply, OpError> {
     budget.charge_reply(if let Reply::Bulk(bytes) = &item { bytes.len() } else { 0 })?;
     Ok(item)

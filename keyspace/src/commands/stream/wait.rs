@@ -1,5 +1,5 @@
-//! The `BLOCK` option of `XREAD` and `XREADGROUP`: when a call blocks, and the reads (probes) that check for new
-//! entries.
+//! The `BLOCK` option of `XREAD` and `XREADGROUP`. This module decides whether a call blocks. It also implements the
+//! *probes*: read-only checks by which a blocked call finds out whether there are new entries, without a log entry.
 
 use super::groups::no_such_key_or_group;
 use super::id::StreamId;
@@ -8,7 +8,8 @@ use super::value::{Stream, now_millis};
 use crate::commands::prelude::*;
 use crate::commands::waiting::row::Probe;
 
-/// A consumer that finds no entries resets its idle time at most once in this interval, because that needs a log entry.
+/// An `XREADGROUP` that finds no entries should still reset its consumer's idle time. That needs a log entry, so a
+/// blocking call does it only if the consumer has been idle for at least this long.
 const REFRESH_MILLIS: u64 = 5000;
 
 pub(super) const READ: Waiting = Waiting {
@@ -39,7 +40,8 @@ fn wait_of(command: &'static str, arguments: &[Bytes]) -> Option<Wait> {
     })
 }
 
-/// The id `+` (the last entry) blocks only on an empty stream, and then waits for any new entry, as `$` does.
+/// Maps the id `+`, which asks for the stream's last entry, to `$`. A read with `+` blocks only if the stream is empty,
+/// and then waits for any new entry, as a read with `$` does.
 fn waited_for(id: &[u8]) -> &[u8] {
     if id == b"+" { b"$" } else { id }
 }
@@ -52,8 +54,10 @@ fn last_id(data: &Database<'_>, key: &[u8]) -> Option<u128> {
     Some(Stream::open(data, key).ok()??.body.history.last_id.to_number())
 }
 
-/// Replaces each `$` with the stream's current last id, after `XREAD` has found nothing. Otherwise the next attempt
-/// would resolve `$` again, and skip the entries added in between.
+/// The probe of `XREAD`, which runs after the command has found nothing. It returns the call's arguments with each `$`
+/// replaced by the stream's current last id.
+///
+/// Otherwise the next attempt would resolve `$` again, and would miss the entries that were added in between.
 fn pin_ids(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
     let request = Request::parse(Args::of("xread", &arguments[1..]))?;
     if !request.ids.iter().any(|id| waited_for(id) == b"$") {
@@ -71,7 +75,8 @@ fn pin_ids(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
     Ok(Probe::Pinned(pinned))
 }
 
-/// Checks whether `XREADGROUP` would deliver new entries, create its consumer, or reset a long idle time.
+/// The probe of `XREADGROUP`. It checks, without writing, whether the command would have any effect: deliver new
+/// entries, create the consumer, or reset the idle time of a consumer that has been idle for `REFRESH_MILLIS`.
 fn probe_group(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
     let request = Request::parse(Args::of("xreadgroup", &arguments[1..]))?;
     let names = request.reader.ok_or(CommandError::Syntax)?;

@@ -85,7 +85,7 @@ fn decimal_exponent(text: &str) -> Option<i16> {
 pub(crate) fn parse(text: &[u8]) -> Option<Number> {
     let text = str::from_utf8(text).ok().filter(|text| text.len() < TEXT_BYTES_MAX)?;
 
-    // The standard library checks the form, because it is stricter than the 80-bit parser.
+    // Validate the syntax with the standard library's `f64` parser, because it is stricter than the 80-bit parser.
     text.parse::<f64>().ok().filter(|number| !number.is_nan())?;
     if text.contains(['i', 'I']) {
         return Some(Number::INFINITY);
@@ -127,7 +127,8 @@ fn shift_right_rounding(number: u128, shift: u32) -> u128 {
 
 /// The decimal digits of `number` times two to the power of `shift`, with leading zeros.
 fn digits_of_shifted_left(number: u128, shift: u32) -> String {
-    /// Each round shifts by at most this many bits, so that a shifted group still fits into 128 bits.
+    /// Each round shifts by at most this many bits, so that a shifted group of 17 decimal digits still fits into a
+    /// `u128`.
     const ROUND_BITS: u32 = 32;
 
     // The result is a big integer in base 10^17, with the least significant group first.

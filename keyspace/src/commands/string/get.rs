@@ -17,7 +17,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::FIRST,
         key_flags: &[Ro, Access],
         reply_size: ReplySize::Value,
-        // Pipelined, the typed operation is 1.19 times as fast (docs/internals/speed.md).
+        // `GET` has a typed operation for speed. With pipelining, it is 1.19 times as fast as sending the raw arguments
+        // (docs/internals/speed.md).
         to_operation: Some(get_as_operation),
         handler: get,
         ..DEFAULTS

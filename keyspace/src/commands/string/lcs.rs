@@ -16,8 +16,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[DataCommand {
     ..DEFAULTS
 }];
 
-/// The maximum size of the table, which has one cell for each pair of prefixes of the two strings. It is limited
-/// because filling the table blocks all other commands.
+/// The maximum number of cells in the dynamic-programming table, which has one cell for each pair of prefixes of the
+/// two strings. It is limited because no other command can run while the table is filled.
 const CELLS_MAX: usize = 1 << 22;
 
 /// The positions of one common byte in the first and in the second string.

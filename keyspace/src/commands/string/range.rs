@@ -64,8 +64,9 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom],
         keys: Keys::FIRST,
         key_flags: &[Rw, Update],
-        // The reply is a number. But a call can create a value of the largest size, so only a few
-        // calls may share the work budget of one request.
+        // The reply is only a number, but the size is overstated on purpose. One `SETRANGE` can create a value of the
+        // maximum size. A large reply size makes the front end put only a few such commands into one request, so they
+        // do not exhaust the request's work budget.
         reply_size: ReplySize::Value,
         handler: setrange,
         ..DEFAULTS

@@ -17,7 +17,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::FIRST,
         key_flags: &[Rw, Access, Update, VariableFlags],
         reply_size: ReplySize::ValueWithOption("GET"),
-        // Pipelined, the typed operation is 1.18 times as fast (docs/internals/speed.md).
+        // A plain `SET` has a typed operation for speed. With pipelining, it is 1.18 times as fast as sending the raw
+        // arguments (docs/internals/speed.md).
         to_operation: Some(set_as_operation),
         handler: set,
         ..DEFAULTS

@@ -10,14 +10,15 @@ use crate::commands::waiting::row::{AwaitedKey, Probe, Source, Wait};
 use crate::operation::{Answer, Op, OpError, Protocol};
 use crate::settings::Settings;
 
-/// The id for an `XREADGROUP` that only resets its consumer's idle time. It reads the pending entries after an id at
-/// the very end of the range, and so takes no new entry.
+/// The stream id that a blocked `XREADGROUP` sends when it only wants to reset its consumer's idle time. An explicit id
+/// makes the command read the pending entries after that id, instead of new entries. This id is almost the highest
+/// possible one, so the command has no other effect.
 const ID_OF_REFRESH: &str = "18446744073709551615-18446744073709551614";
 
 /// A call of a command that blocks if it finds no data.
 ///
-/// When it times out, it replies with the null array. If it found elements but could not take them, it replies with an
-/// error instead (see `error_at_time_out`).
+/// When the call times out, it normally replies with the null array. If it has found elements, but the store had no
+/// capacity to lease them (to keep them for redelivery), it replies with an error instead (see `error_at_time_out`).
 pub struct WaitingCall {
     command: &'static DataCommand,
     source: &'static Source,
@@ -25,14 +26,16 @@ pub struct WaitingCall {
     arguments: Vec<Bytes>,
     db: u8,
     protocol: Protocol,
-    /// Whether the last attempt found elements, but the store had no capacity for another lease on them.
+    /// Whether the last attempt found elements but could not pop them, because the store had no capacity for another
+    /// lease. A lease keeps popped elements for redelivery until they are acknowledged.
     lacks_room: bool,
-    /// Whether the current attempt is the final probe, which is made when the call times out.
+    /// Whether the current attempt is the last read-only check for data, which is made when the call times out.
     is_last_probe: bool,
     refresh: Refresh,
 }
 
-/// The state of the write that resets a consumer's idle time. As in Redis, a call does that only when it starts.
+/// Whether an `XREADGROUP` call may send, or is sending, a write that only resets its consumer's idle time. As in
+/// Redis, a call resets the idle time only when it starts, and not while it is blocked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Refresh {
     No,
@@ -56,7 +59,8 @@ pub enum Finding {
     Nothing,
     /// Data is available. The call may take it, unless other calls have been waiting for it longer.
     Ready,
-    /// The call must go through the log now, without queueing behind other blocked calls.
+    /// The command must be executed now as a write, because it changes the state even without data. The call does not
+    /// queue behind other blocked calls.
     Due,
     /// The result is the reply for the client.
     Reply,
@@ -102,7 +106,9 @@ impl WaitingCall {
         self.wait.takes
     }
 
-    /// Whether the elements return to their key if the reply to an attempt is lost.
+    /// Whether the elements that this call pops are leased, so that they return to their key if the reply is lost. That
+    /// depends on the setting `redeliver-pops`. It is never true for stream reads, or for commands that move an element
+    /// to another key.
     #[doc(hidden)]
     pub fn is_redelivered(&self, settings: &Settings) -> bool {
         let moves = self.command.keys_in(&self.arguments).count() > self.wait.keys.len();
@@ -126,7 +132,11 @@ impl WaitingCall {
         })
     }
 
-    /// The operation to send for an attempt. For a read-only command, the probe is the command itself.
+    /// Builds the operation that the front end sends to the store for `attempt`.
+    ///
+    /// Both kinds of attempt carry the call's arguments. `Attempt::Probe` sends them as a read, for which the store
+    /// only checks whether data is available. `Attempt::Take` sends them as a write. A read-only command, such as
+    /// `XREAD`, is always sent as a read, which already returns the data if there is any.
     pub fn plan(&self, attempt: Attempt) -> Planned {
         let Self { db, protocol, .. } = *self;
         let writes = attempt == Attempt::Take && self.command.writes();
@@ -142,22 +152,23 @@ impl WaitingCall {
 
     /// Chooses the final attempt of a call that has timed out. `finding` is the outcome of its previous attempt.
     ///
-    /// A final attempt is needed because there may be data for which the call was never woken: its node may lag, or an
-    /// older call may have been unable to take that data.
+    /// A final attempt is needed because data may be available although the call was never woken. The client's node may
+    /// lag behind the leader, or the data may have been offered to an older blocked call that could not take it.
     #[doc(hidden)]
     pub fn attempt_at_time_out(&mut self, finding: Finding) -> Attempt {
         self.is_last_probe = finding != Finding::Ready;
         if self.is_last_probe { Attempt::Probe } else { Attempt::Take }
     }
 
-    /// The error to reply with at the timeout, if the last attempt found elements but had no capacity to lease them.
+    /// The error to reply with at the timeout, instead of null. There is one only if the last attempt found elements,
+    /// but the store had no capacity to lease them (to keep them for redelivery).
     #[doc(hidden)]
     pub fn error_at_time_out(&self) -> Option<OpError> {
         self.lacks_room.then_some(OpError::TooManyDeliveries)
     }
 
-    /// Allows this new call to reset its consumer's idle time, if the consumer has long been idle and there is no
-    /// entry.
+    /// Allows a new `XREADGROUP` call to send one write that only resets its consumer's idle time. The call sends that
+    /// write if its first check finds no entries, and the consumer has been idle for a long time.
     #[doc(hidden)]
     #[must_use]
     pub fn with_refresh(self) -> Self {
@@ -170,7 +181,8 @@ impl WaitingCall {
         self.refresh == Refresh::UnderWay
     }
 
-    /// Interprets the result of an attempt, and updates the call's state. The attempt must not have been postponed.
+    /// Interprets the result of an attempt, and updates the call's state. Do not call this for an attempt that the
+    /// store has postponed, and so has not executed yet.
     pub fn on_answer(&mut self, answer: &Answer) -> Finding {
         let probe = if self.is_refreshing() { Some(Probe::Empty) } else { Probe::of(answer) };
         self.lacks_room = probe == Some(Probe::NoRoom);

@@ -17,7 +17,8 @@ use crate::key::{KeyRef, Kind};
 use crate::keyspace::Keyspace;
 use crate::operation::{Answer, OpError};
 
-/// The field [`Spec::waiting`](crate::commands::Spec::waiting).
+/// Describes how a blocking command waits for data. It is stored in the command's entry in the command table, as
+/// [`Spec::waiting`](crate::commands::Spec::waiting).
 #[derive(Debug)]
 pub struct Waiting {
     /// Parses a call's arguments, which begin with the command's name.
@@ -33,8 +34,10 @@ pub struct Waiting {
 pub(crate) enum Source {
     /// The elements of a list or a sorted set. `len` counts those of one key.
     Elements { kind: Kind, len: fn(&Database<'_>, &[u8]) -> Result<usize, OpError> },
-    /// The entries of streams. `probe` receives all arguments. For a read-only command, the handler runs first, and
-    /// `probe` is called only if the handler finds nothing.
+    /// The entries of streams.
+    ///
+    /// `probe` checks whether the call would find entries, and receives all the call's arguments. For a read-only
+    /// command (`XREAD`), the command's handler runs first, and `probe` is called only if the handler finds nothing.
     Stream {
         probe: fn(&Database<'_>, &[Bytes]) -> Result<Probe, CommandError>,
         /// Parses an argument as an entry id. Returns `None` if it is not an explicit id.
@@ -57,26 +60,30 @@ pub(crate) struct Wait {
     pub(crate) group: Option<usize>,
 }
 
-/// The result of a probe, or of an execution that produced no reply for the client.
+/// The result of a probe (a read-only check for data). An execution of the command also has such a result if it
+/// produced no reply for the client, so that the call keeps waiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Probe {
     /// Executing the command would find no data.
     Empty,
-    /// Like `Empty`, but the call must continue with these arguments, in which each `$` is replaced by a fixed id.
+    /// Like `Empty`, but the call must use these arguments from now on. In them, each stream id `$` has been replaced
+    /// by the stream's current last id, so that the call misses no entry.
     Pinned(Vec<Bytes>),
     /// Executing the command would find data.
     Ready,
-    /// Executing the command would change the state even if it found no data, so the call must not queue behind other
-    /// blocked calls.
+    /// Executing the command would change the state even without data, for example by creating a stream consumer. The
+    /// call must therefore be executed at once, without queueing behind other blocked calls.
     Due,
-    /// The command found elements, but the store has no capacity for another lease on them.
+    /// The command found elements but did not pop them, because the store has no capacity for another lease. A lease
+    /// keeps popped elements for redelivery until they are acknowledged.
     ///
-    /// A clerk of release 0.2.0 decodes this result as `Pinned` with the wrong number of arguments. It ignores them
-    /// and keeps waiting.
+    /// The encoding is compatible with a sender that runs release 0.2.0. That release decodes this result as `Pinned`
+    /// with the wrong number of arguments, so it ignores the arguments and keeps waiting.
     NoRoom,
-    /// Like `Empty`, but the call's consumer has long been idle, and executing the command would reset its idle time.
+    /// Like `Empty`, but the call's stream consumer has been idle for a long time, and executing the command would
+    /// reset its idle time.
     ///
-    /// A clerk of release 0.2.0 keeps waiting, for the same reason as with `NoRoom`.
+    /// As with `NoRoom`, release 0.2.0 decodes this result as an invalid `Pinned`, and keeps waiting.
     Idle,
 }
 
@@ -132,7 +139,8 @@ impl Waiting {
     }
 }
 
-/// A key that a call waits for. Calls with equal values compete for the same data.
+/// A key that a blocked call waits for. Two values are equal if they have the same database, key, data type and
+/// consumer group. Calls that wait for equal values compete for the same data.
 #[derive(Clone, Debug)]
 pub struct AwaitedKey {
     pub(crate) db: u8,
@@ -143,15 +151,17 @@ pub struct AwaitedKey {
 }
 
 impl AwaitedKey {
-    /// The key's position, by which [`Activity`](crate::Activity) identifies it. Other keys may have the same one.
+    /// The key's *position*: a 64-bit number derived from its database and a hash of its name.
+    /// [`Activity`](crate::Activity) identifies keys by this number. Different keys can have the same position.
     pub fn position(&self) -> u64 {
         KeyRef::of(self.db, &self.key).position
     }
 
-    /// The number of elements that the key has for blocked calls.
+    /// The number of elements at this key that blocked calls could take.
     ///
-    /// For a stream, it is 1 if the calls should check again, and otherwise 0. It is always 1 for a consumer group,
-    /// because its consumers must also find out when their stream has been deleted.
+    /// For a stream, the result is only a hint: 1 if the calls should check for entries again, and otherwise 0. For
+    /// calls that read through a consumer group, it is 1 even if the key is missing, because they must also notice that
+    /// their stream has been deleted.
     pub fn supply(&self, keyspace: &Keyspace) -> usize {
         let data = self.database_in(keyspace);
         match self.source {
@@ -169,7 +179,8 @@ impl AwaitedKey {
         self.after_id
     }
 
-    /// The last id of the stream, which no entry exceeds. `None` unless the calls wait for a stream and it exists.
+    /// The stream's last id, which is at least the id of its newest entry. Returns `None` if the calls do not wait for
+    /// a stream, or if the stream does not exist.
     #[doc(hidden)]
     pub fn last_id(&self, keyspace: &Keyspace) -> Option<u128> {
         let Source::Stream { last_id, .. } = self.source else { return None };

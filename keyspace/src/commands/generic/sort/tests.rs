@@ -1,4 +1,4 @@
-//! `SORT`, as dialogues.
+//! Tests of `SORT`. Each test lists commands together with their expected replies.
 
 use crate::bytes::Bytes;
 use crate::collection::tests::TestStore;

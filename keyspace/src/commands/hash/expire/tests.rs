@@ -175,7 +175,7 @@ fn fields_keep_their_ttl_when_migrated_to_a_group_with_a_different_clock() {
         }
         new.check("HPEXPIRE h 7 FIELDS 1 f1; HPTTL h FIELDS 2 f0 f1 => *1 :1 *2 :101 :7");
 
-        // No sweep changes a hash before its slot has arrived.
+        // While the hash's slot is still being imported, active expiry must not change the hash.
         let foreign_slots = std::iter::once(0..SLOTS).collect();
         new.keyspace.set_sharding(Sharding { foreign_slots, ..Sharding::default() });
         let chunk_count = new.chunk_count();

@@ -13,12 +13,13 @@ const HALF_WORLD_METRES: f64 = 20_037_726.37;
 /// The margin added to an area's bounds, so that rounding errors cannot exclude a member.
 const MARGIN_DEGREES: f64 = 1e-5;
 
-/// The offsets (east, north) of the centre cell and its eight neighbours, in the order in which Redis returns their
-/// members.
+/// A search examines up to nine geohash cells: the one that contains the centre, and its eight neighbours. These are
+/// their offsets (east, north), in the order in which Redis returns their members.
 const NEIGHBOURS: [(i64, i64); 9] =
     [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
 
-/// The scores of positions exactly on the eastern or the northern edge, which lie in no cell.
+/// The scores of positions that lie exactly on the maximum longitude or the maximum latitude. These scores are above
+/// those of all geohash cells, so a search that reaches such an edge must scan them separately.
 const ON_THE_EDGE: Range<u64> = 1 << (2 * AXIS_BITS)..4 << (2 * AXIS_BITS);
 
 /// In metres.
@@ -107,9 +108,10 @@ impl Area {
         ]
     }
 
-    /// The precision, in bits for each axis, at which a cell is two to four times as wide as the area's radius.
+    /// The highest geohash precision that a search of this area uses, in bits for each axis. At that precision, a cell
+    /// is two to four times as wide as the area's radius.
     ///
-    /// It is reduced near the poles, where cells are narrower.
+    /// The precision is reduced near the poles, where cells are narrower.
     fn finest_bits(self) -> u32 {
         let radius = match self.shape {
             Shape::Circle { radius } => radius,
@@ -124,7 +126,8 @@ impl Area {
     }
 }
 
-/// The intervals of one axis at some precision: the one that contains the area's centre, and those that the area
+/// One axis (longitude or latitude) of the geohash grid at some precision. The axis is divided into `count` intervals.
+/// `centre` is the interval that contains the search area's centre, and `reached` are the intervals that the area
 /// overlaps.
 struct Axis {
     count: i64,
@@ -144,7 +147,8 @@ impl Axis {
         self.centre - self.reached.start() <= 1 && self.reached.end() - self.centre <= 1
     }
 
-    /// The interval at the offset `step` from the centre's, if the area overlaps it.
+    /// The index of the interval that is `step` intervals away from `centre`, or `None` if the search area does not
+    /// overlap it.
     fn part(&self, step: i64) -> Option<u64> {
         let part = self.centre + step;
         self.reached.contains(&part).then(|| part.rem_euclid(self.count).unsigned_abs())

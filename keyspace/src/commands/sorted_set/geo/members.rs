@@ -5,7 +5,7 @@ use crate::commands::prelude::*;
 use crate::commands::sorted_set::add::{Options, add_members};
 use crate::commands::sorted_set::value::SortedSet;
 
-/// The row of a command that reads positions.
+/// The defaults for the command-table rows of the `GEO` commands. They describe a read-only command on one key.
 pub(super) const GEO: DataCommand = DataCommand {
     level: Level::THREE,
     group: Group::Geo,

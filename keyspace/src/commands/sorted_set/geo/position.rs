@@ -43,8 +43,8 @@ impl Position {
         Ok(Self { longitude, latitude })
     }
 
-    /// The centre of the smallest cell with this `score`. A score that is not a valid geohash also yields some
-    /// position.
+    /// Decodes `score` as a geohash, and returns the centre of its cell. This never fails: a score that is not a valid
+    /// geohash decodes to some arbitrary position.
     pub(super) fn from_score(score: f64) -> Self {
         let middle = |part: u64, max: f64| {
             let edge = |part: u64| -max + part as f64 / f64::from(1 << AXIS_BITS) * (2.0 * max);
@@ -68,7 +68,8 @@ impl Position {
         )
     }
 
-    /// The standard geohash, whose latitudes reach the poles. As in Redis, its last letter is always `0`.
+    /// The standard geohash string, as `GEOHASH` returns it. Unlike a score, it covers latitudes up to 90 degrees. As
+    /// in Redis, its last character is always `0`.
     pub(super) fn geohash(self) -> Vec<u8> {
         const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 
@@ -111,8 +112,8 @@ impl Position {
     }
 }
 
-/// The index of the interval that contains `degrees`, if the range from `-max` to `max` is divided into 2^`bits`
-/// intervals. It is not clamped to that range.
+/// Divides the range from `-max` to `max` into 2^`bits` equal intervals, and returns the index of the interval that
+/// contains `degrees`. If `degrees` is outside the range, the index is out of range too.
 pub(super) fn part_of(degrees: f64, max: f64, bits: u32) -> i64 {
     ((degrees + max) / (2.0 * max) * f64::from(1 << bits)).floor() as i64
 }
