@@ -1,8 +1,8 @@
 //! Compiles Lua with `src/vm/portable.h`, and with flags that forbid the compiler to change its
 //! arithmetic.
 //!
-//! The flags come after the user's `CFLAGS`, so that they overrule those that would change a result.
-//! Other flags, such as those for the processor or for a sanitizer, still apply.
+//! These flags come after the user's `CFLAGS`, so they override any user flag that would change a script's result. The
+//! user's other flags, such as those for the processor or for a sanitizer, still apply.
 //!
 //! The library and its symbols (`src/vm/prefix.h`) have unique names, so that a program can also
 //! link another copy of Lua.
@@ -29,8 +29,8 @@ const X86_64_FLAG: &str = "-mfpmath=sse";
 fn main() {
     let target = env::var("TARGET").expect("Cargo names the target");
 
-    // `lua-src` takes no flags, but it compiles with the crate `cc`, which puts those of this
-    // variable last.
+    // The crate `lua-src` has no API for compiler flags. It compiles with the crate `cc`, which reads this environment
+    // variable and puts its flags last on the command line.
     let variable = format!("CFLAGS_{target}");
     let mut flags = env::var_os(&variable).unwrap_or_default();
     for flag in FLAGS.iter().chain(target.starts_with("x86_64").then_some(&X86_64_FLAG)) {
@@ -45,7 +45,8 @@ fn main() {
 
     let built = lua_src::Build::new().build(lua_src::Lua51);
 
-    // The linker must not search the folder of `lua-src`: a program that asks for `lua5.1` would get ours.
+    // Copy the library under a unique name, instead of adding the output folder of `lua-src` to the linker's search
+    // path. Otherwise a program that also links to `lua5.1` would get this crate's modified Lua.
     let folder = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo names the folder"));
     fs::copy(built.lib_dir().join("liblua5.1.a"), folder.join("liboarlock-lua5.1.a"))
         .expect("`lua-src` has built the library");

@@ -1,4 +1,5 @@
-//! Checks that the steps charged for an operation bound its running time.
+//! Checks that the cost model of scripts is realistic: the steps that are charged for an operation must bound its
+//! running time.
 //!
 //! It runs each line of `loops.txt` as an endless loop, and prints the nanoseconds of processor time
 //! per step. A step is meant to take about 20 ns.

@@ -1,7 +1,8 @@
 //! A cache of compiled scripts, which all threads share and which has one size limit.
 //!
-//! A compiled script is an image: a copy of a Lua heap. An image is valid only in the heap that it
-//! was copied from, so each heap has its own entries. A cache hit or miss never changes a result.
+//! A compiled script is an *image*: a byte-for-byte copy of a Lua heap. An image contains absolute addresses, so it is
+//! valid only in the heap that it was copied from. Each thread has its own heaps, and the cache has separate entries
+//! for each heap. Whether a script is found in the cache never changes its result.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,20 +23,23 @@ pub(crate) struct Compiled {
     pub(crate) image: Image,
     /// The SHA-1 of the source, in hexadecimal.
     pub(crate) hash: String,
-    /// The cost in steps of one pass over the script's bytecode.
+    /// The cost in steps of scanning the script's bytecode once, as Lua does to find a variable's name for an error
+    /// message.
     pub(crate) code_scan_steps: usize,
     pub(crate) compile_steps: u64,
     pub(crate) declares_writes: Option<bool>,
-    /// Present for a library of functions. No source is valid both as a script and as a library.
+    /// `Some` if this is a function library (`FUNCTION LOAD`) instead of a script. The two kinds can share the cache,
+    /// because no source is valid as both.
     pub(crate) library: Option<Contents>,
 }
 
 pub(crate) struct Cache {
-    /// The entries by [`Image::heap`] and the length of their source, and then by that source.
+    /// The entries. The outer key is the [`Image::heap`] together with the length of the source, and the inner key is
+    /// the source itself.
     ///
-    /// The scripts of a client library often have a common prefix, so comparing lengths first is
-    /// faster. The SHA-1 cannot be the key: two sources can collide, and the result of a script
-    /// would then depend on the contents of the cache.
+    /// The length is compared first for speed, because the scripts of one client library often have a long common
+    /// prefix. The SHA-1 cannot be the key: two sources can have the same SHA-1, and the result of a script would then
+    /// depend on the contents of the cache.
     heaps: BTreeMap<(usize, usize), BySource>,
     bytes: usize,
     bytes_max: usize,
@@ -68,7 +72,8 @@ impl Cache {
         Some(entry.script.clone())
     }
 
-    /// Adds a script that its heap has no entry for.
+    /// Adds `script` to the cache, and evicts old entries if the cache becomes too large. The cache must not already
+    /// have this `source` for the same heap.
     pub(crate) fn insert(&mut self, source: &[u8], script: Arc<Compiled>) {
         let functions = script.library.iter().flat_map(|library| &library.functions);
         let function_bytes: usize = functions.map(|it| size_of_val(it) + it.text_bytes()).sum();

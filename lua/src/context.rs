@@ -10,19 +10,20 @@ pub trait Host {
     /// must be the same on every node.
     fn call(&mut self, command: &[&[u8]]) -> (Reply, u64);
 
-    /// Lets the host raise the limits of the run, which has used `steps_taken` so far.
+    /// Returns new limits for the running script, or `None` to keep the current ones. Limits can only be raised.
+    /// `steps_taken` is the number of steps that the script has used so far.
     ///
-    /// It is called when the run begins, and after each command. The result must be the same on
+    /// This method is called when the script starts, and after each of its commands. The result must be the same on
     /// every node.
     fn limits(&self, _steps_taken: u64) -> Option<Limits> {
         None
     }
 
-    /// Returns the next item of the innermost unfinished array, set or map of the last reply, or
-    /// `None` to end that collection.
+    /// Lets the host stream a long reply, instead of building all of it in `call`.
     ///
-    /// This lets a host stream a long reply instead of building all of it. The streamed items
-    /// follow those in the reply itself. For a map, keys and values alternate.
+    /// For each array, set or map in the last reply, the interpreter first converts the items that it already contains.
+    /// It then calls this method for additional items, until the method returns `None`. If an item is itself a
+    /// collection, the following calls fill that inner collection first. For a map, keys and values alternate.
     fn next_item(&mut self) -> Option<Reply> {
         None
     }
@@ -124,8 +125,8 @@ pub(crate) enum Switch {
     Null,
 }
 
-/// The maximum nesting depth of JSON, even if a script configures more. Each level uses space on
-/// the thread's stack.
+/// The maximum nesting depth of JSON, even if a script configures a higher one. The encoder and the decoder are
+/// recursive, so deeper nesting could overflow the thread's stack.
 pub(crate) const JSON_DEPTH_MAX: i32 = 1000;
 
 impl Settings {

@@ -1,8 +1,8 @@
 //! Converts the replies of commands into Lua values, and a script's result into a reply, by the
 //! rules of Redis.
 //!
-//! Reply types that Lua lacks are tables with one well-known field, such as `{ok = 'OK'}`,
-//! `{err = 'ERR ...'}` or `{double = 0.5}`.
+//! Some reply types have no equivalent in Lua. They are represented as tables with one well-known field, such as
+//! `{ok = 'OK'}`, `{err = 'ERR ...'}` or `{double = 0.5}`.
 
 use crate::context::Reply;
 use crate::nan;
@@ -78,7 +78,8 @@ fn flatten_pairs(pairs: &[(Reply, Reply)]) -> impl Iterator<Item = &Reply> {
     pairs.iter().flat_map(|(key, value)| [key, value])
 }
 
-/// Pushes the next of `items`, or else the host's next item. Returns false if there is none.
+/// Pushes the next element of a collection reply onto the Lua stack. The element comes from `items` or, once those are
+/// exhausted, from `Host::next_item`. Returns false at the end of the collection.
 fn push_next<'a>(lua: &mut Stack<'_>, items: &mut impl Iterator<Item = &'a Reply>) -> Result<bool> {
     if let Some(item) = items.next() {
         return push_reply(lua, item).map(|()| true);
@@ -128,8 +129,8 @@ pub(crate) fn pop_reply(lua: &mut Stack<'_>) -> Result<Reply> {
 
 struct ReplyBuilder<'a, 'b> {
     lua: &'a mut Stack<'b>,
-    /// The size of the reply so far. The heap's limit does not bound it, because a small table can
-    /// refer to a long string many times.
+    /// The size of the reply so far, which is checked against the memory limit. Limiting Lua's heap is not enough,
+    /// because a small table can refer to one long string many times, and the reply has a copy for each reference.
     reply_bytes: usize,
 }
 
@@ -224,7 +225,7 @@ impl ReplyBuilder<'_, '_> {
         let mut pairs = Vec::new();
         self.lua.push(Item::Nil)?;
         while self.lua.next(table)? {
-            // The traversal needs the key again, so a copy is converted.
+            // The conversion pops the key, but `next` needs it to continue the traversal. So convert a copy of the key.
             self.lua.push_copy(-2)?;
             let key = self.pop(depth)?;
             let value = self.pop(depth)?;

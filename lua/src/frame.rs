@@ -1,5 +1,5 @@
-//! The layout of the bottom of Lua's stack, which is the same in every image, and the error handler
-//! that is stored there.
+//! The two values at the bottom of Lua's stack: the table of globals, and the error handler for scripts. They have the
+//! same stack indexes in every image (saved copy of Lua's heap). This module also implements that error handler.
 
 use crate::library;
 use crate::vm::calls::Return;
@@ -28,8 +28,8 @@ pub(crate) fn locate_error(lua: &mut Stack<'_>) -> stack::Result<Return> {
     lua.push(Item::String(&text))?;
     lua.set_element(-2, ERROR_TEXT)?;
 
-    // The innermost callers may be library functions, which have no position, or the comparator
-    // that `table.sort` has compiled.
+    // Report the innermost position in the script itself. Skip library functions, which have no position, and the
+    // default comparator that `table.sort` compiles internally.
     let is_hidden = |source: &str| source == "sort" && lua.rules().follows_redis_in_edge_cases;
     let mut positions = (1..=3).filter_map(|level| lua.position(level));
     if let Some((source, line)) = positions.find(|(source, _)| !is_hidden(source)) {

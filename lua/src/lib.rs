@@ -30,11 +30,13 @@
 //! library on plain x86-64. To do so, `build.rs` compiles Lua with `vm/portable.h`, which redirects
 //! those operations to the module `glibc` and to `nan.rs`.
 //!
-//! After a restart, a node replays the scripts in its log, and must get the same results. The cost
-//! of each operation in steps decides whether a script exceeds its limit, and the order of
-//! allocations decides the addresses that it sees. Both are therefore part of the log's format. A
-//! [`Dialect`] names one version of that format, and `tests/scripts/determinism.rs` pins each.
-//! `benches/steps.rs` compares the costs with the time that the work really takes.
+//! After a restart, a node replays the scripts in its Raft log, and must get the same results. Two internal details
+//! affect those results. The cost of each operation in steps decides whether a script exceeds its limit. The order of
+//! allocations decides which addresses a script sees. Costs and allocation order are therefore effectively part of the
+//! log's format.
+//!
+//! A [`Dialect`] names one version of this behaviour, and `tests/scripts/determinism.rs` checks that released dialects
+//! do not change. `benches/steps.rs` compares the costs with the time that the work really takes.
 //!
 //! **Boundary:** this crate knows no store and no command. Only the module `vm` is `unsafe`.
 //!

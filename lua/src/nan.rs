@@ -1,8 +1,8 @@
 //! Gives NaN results the same bits as on x86-64.
 //!
-//! IEEE 754 leaves the sign and the payload of such a result to the processor, and a compiler may
-//! change them too. Scripts see the sign in `-nan`, and all bits with `struct.pack`. So each
-//! operation that can yield a NaN takes its bits from here.
+//! IEEE 754 leaves the sign and the payload of a NaN result to the processor, and a compiler may change them too.
+//! Scripts can observe the difference: `tostring` shows the sign as `-nan`, and `struct.pack` shows all bits. So that
+//! all replicas agree, each operation that can yield a NaN takes the bits from this module.
 
 const QUIET_BIT: u64 = 1 << 51;
 

@@ -11,8 +11,8 @@ pub(crate) const LUA_DIGITS: i32 = 14;
 /// Redis formats integers up to this magnitude without an exponent.
 const WHOLE_MAX: f64 = (1_u64 << 62) as f64;
 
-/// The text of a command's argument: a whole number in full, and any other number in the shortest
-/// form that reads back as the same number.
+/// Formats a number that a script passes to `redis.call`. A whole number is written with all its digits. Any other
+/// number is written in the shortest form that parses back to the same number.
 pub(crate) fn argument_text(number: f64) -> String {
     if !number.is_finite() {
         return lua_text(number);
@@ -41,7 +41,8 @@ pub(crate) fn argument_text(number: f64) -> String {
     }
 }
 
-/// The text of the reply `{double = ...}`. Here zero keeps its sign, and NaN has none.
+/// Formats the number in a script's `{double = ...}` reply. Unlike in `argument_text`, negative zero keeps its sign,
+/// and NaN never has a sign.
 pub(crate) fn reply_text(number: f64) -> String {
     if number == 0.0 || number.is_nan() { print(number, 1) } else { argument_text(number) }
 }

@@ -18,7 +18,8 @@ impl Pair {
         Self { high, low: (left - (high - from_right)) + (right - from_right) }
     }
 
-    /// The exact product, from halves of 26 bits. Not every processor has a fused multiply-add.
+    /// The exact product of two doubles. It splits each factor into two halves of 26 bits, whose products are exact. A
+    /// fused multiply-add would be simpler, but not every processor has one.
     fn product(left: f64, right: f64) -> Self {
         let halves = |number: f64| {
             let spread = number * f64::from((1 << 27) + 1);

@@ -1,9 +1,11 @@
-//! Powers and logarithms with the same bits on every machine, and nearly always those of Redis.
+//! Powers and logarithms whose results are bit-identical on every machine, and almost always equal to those of Redis.
 //!
-//! Redis uses the C library, whose results are correctly rounded in all but rare cases. The crate
-//! `libm` is the same everywhere, but one in ten of its results is off by a bit, and scripts see
-//! that: `10^-5` would not equal `1e-5`. So the functions here compute with pairs of doubles, which
-//! have about 100 bits, and round once. They leave infinities, zeros and tiny results to `libm`.
+//! Redis uses the C library, whose results are correctly rounded in all but rare cases. The crate `libm` gives the same
+//! results on every machine, but one in ten of them is wrong in the last bit. Scripts would notice: `10^-5` would not
+//! equal `1e-5`.
+//!
+//! So the functions here compute with pairs of doubles, which have about 100 bits of precision, and round only once, at
+//! the end. They fall back to `libm` for infinities, zeros and tiny results.
 
 use std::f64::consts::{LN_2, LOG10_E};
 
@@ -29,7 +31,8 @@ pub(crate) fn pow(base: f64, exponent: f64) -> f64 {
         return estimate;
     }
 
-    // Multiplying is faster, and is exact for a result that lies halfway between two doubles.
+    // For a whole exponent, use repeated multiplication. It is faster than going through the logarithm, and it rounds
+    // correctly even if the result lies exactly halfway between two doubles.
     let power = if exponent.fract() == 0.0 {
         whole_power(base.abs(), exponent as i32)
     } else {
@@ -88,7 +91,8 @@ fn whole_power(base: f64, exponent: i32) -> Pair {
 
 /// Splits e^`exponent` into 2^n times (1 + x), and returns n and x.
 fn exp_parts(exponent: Pair) -> (i32, Pair) {
-    /// The series is summed for the exponent divided by two to this power.
+    /// The argument is halved this many times, so that the Taylor series converges quickly. The result is then squared
+    /// as many times.
     const HALVINGS: i32 = 8;
 
     let twos = (exponent.high / LN_2).round();
@@ -111,7 +115,8 @@ fn exp_pair(exponent: Pair) -> Pair {
     (excess + 1.0.into()).scaled(twos)
 }
 
-/// One step of Newton's method from `libm`'s logarithm y: it adds `number` / e^y - 1.
+/// The natural logarithm of `number`, as a pair. It starts with `libm`'s result y, and refines it with one step of
+/// Newton's method, which adds `number` / e^y - 1.
 fn log_pair(number: f64) -> Pair {
     let estimate = libm::log(number);
     let (twos, excess) = exp_parts((-estimate).into());

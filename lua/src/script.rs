@@ -1,8 +1,8 @@
 //! Compiles and runs scripts.
 //!
-//! A thread has one Lua state for each dialect that it has used. Compiling a script yields an image
-//! of that state's heap, which goes into the cache. Running the script restores the image and calls
-//! the compiled function.
+//! Each thread has one Lua state for each dialect that it has used. Compiling a script yields an *image*: a
+//! byte-for-byte copy of that state's heap, which contains the compiled function. The image is cached. Running the
+//! script restores the heap from the image, and calls the function.
 //!
 //! An image depends only on the source, and the cost of a run depends only on its input. So a
 //! script cannot tell whether its image came from the cache.
@@ -35,14 +35,14 @@ thread_local! {
 /// Checks that this process could currently allocate [`PROCESS_BYTES_MAX`], the memory that scripts
 /// may need regardless of the number of threads.
 ///
-/// The memory is released again at once. The process aborts if the system refuses memory to a
-/// script, so a server should call this at startup.
+/// The memory is released again immediately. A server should call this function at startup, because the process aborts
+/// if the operating system later refuses memory to a script.
 pub fn check_memory() -> io::Result<()> {
     mapping::check_available(PROCESS_BYTES_MAX)
 }
 
-/// The memory that scripts may need in one process: the cache, and one large run whose result is as
-/// large as its data.
+/// The memory that scripts may need in one process. It covers the cache of compiled scripts, and one script that uses
+/// its whole memory limit and returns a reply of the same size.
 ///
 /// Each thread that runs scripts needs another 1 MiB, or 4 MiB during a run.
 pub const PROCESS_BYTES_MAX: usize = CACHE_BYTES_MAX + RUN_BYTES_MAX;
@@ -89,7 +89,8 @@ impl Engine {
         let (declares_writes, body) = parse_shebang(source)?;
         let image = self.vm.derive(&self.libraries, STEPS_MAX, |lua| {
             lua.compile(body, b"@user_script")?;
-            // A full collection now postpones the next one, so that a short run needs none.
+            // Collecting garbage before the image is taken postpones the next collection, so that a short run of the
+            // script needs none.
             lua.collect_garbage()
         });
         let (image, code_scan_steps) = image.map_err(|fault| {
@@ -151,7 +152,8 @@ impl Library {
         Ok(Self(Engine::with(dialect, |engine| engine.load(source, steps_max))?, PhantomData))
     }
 
-    /// A lower bound of the steps of any call into a library whose load took `load_steps`.
+    /// A lower bound for the cost, in steps, of calling any function of a library. `load_steps` is what loading that
+    /// library has cost.
     pub fn least_steps(load_steps: u64, dialect: Dialect) -> u64 {
         (dialect.rules().costs.start)(&RunStart {
             compile_steps: load_steps,
@@ -208,8 +210,9 @@ pub struct ScriptInput<'a, B> {
     pub seed: u64,
     /// The most steps that the run may take.
     pub steps: u64,
-    /// Whether an earlier run was charged for compiling the script, so that this one is charged
-    /// only a fraction. Like the other fields, it must be the same on every node.
+    /// Whether an earlier run has already paid for compiling the script. If so, this run pays only a fraction of that
+    /// cost. Like the other fields, the value must be the same on every node, so it must not depend on this process's
+    /// cache.
     pub is_cached: bool,
 }
 
@@ -255,10 +258,10 @@ impl Script {
         Dialect::One.compile_steps(source)
     }
 
-    /// A lower bound of the steps of any run of `source`, found without compiling it. `is_cached` is
-    /// that of the run's [`ScriptInput`].
+    /// A lower bound for the cost, in steps, of running `source`. It is computed without compiling the script.
+    /// `is_cached` must be the value that the run's [`ScriptInput`] will have.
     pub fn least_steps(source: &[u8], dialect: Dialect, is_cached: bool) -> u64 {
-        // The cache only saves reading the source.
+        // The cache does not affect the result. A hit only avoids scanning the source to compute its compile cost.
         let cached = Engine::with(dialect, |engine| engine.cached(source));
         let known_steps =
             cached.filter(|it| it.library.is_none()).map(|script| script.compile_steps);
@@ -292,10 +295,11 @@ impl Script {
         self.compiled.library.as_ref()?.functions.get(self.function?)
     }
 
-    /// Runs the script, which takes up to 1 MiB of the thread's stack. If this crate is compiled
-    /// without optimisation, it takes about 3 MiB.
+    /// Runs the script. This uses up to 1 MiB of the thread's stack, or about 3 MiB if this crate is compiled without
+    /// optimisation.
     ///
-    /// The host must not compile or run a script while it executes a command of this one.
+    /// This function is not reentrant: while `host` executes a command for this script, it must not compile or run
+    /// another script.
     pub fn run<B: AsRef<[u8]>>(
         &self,
         input: ScriptInput<'_, B>,
@@ -364,8 +368,9 @@ impl Script {
     }
 }
 
-/// Returns whether the shebang's flags allow writes (`None` without a shebang), and the Lua source.
-/// That source keeps the shebang's line break, so that lines keep their numbers in errors.
+/// Parses the optional shebang line. Returns whether its flags allow writes (`None` if there is no shebang), and the
+/// Lua code after it. The code still begins with the line break, so that line numbers in error messages match the
+/// original source.
 fn parse_shebang(source: &[u8]) -> Result<(Option<bool>, &[u8]), String> {
     if !source.starts_with(b"#!") {
         return Ok((None, source));

@@ -7,8 +7,8 @@
 //! - It compares each long string with those that have the same hash, which samples only some
 //!   bytes.
 //!
-//! The estimate splits the source into tokens as Lua does, and computes an upper bound for each
-//! search. It need not be accurate after a syntax error, because Lua stops there.
+//! The estimate splits the source into tokens as Lua does, and computes an upper bound for each of these searches. The
+//! estimate need not be accurate for the text after a syntax error, because Lua stops compiling there.
 
 use memchr::memmem;
 

@@ -10,8 +10,10 @@ mod two;
 
 pub(crate) use self::rules::{Memory, Numbers, Rules, RunStart};
 
-/// A version of script behaviour. When a log is replayed, each script must run in the dialect in
-/// which it first ran, so a released dialect never changes.
+/// A version of script behaviour.
+///
+/// When a node replays its Raft log, each script must behave exactly as it did originally, so it runs in its original
+/// dialect. For that reason, a released dialect never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Dialect {
@@ -28,7 +30,8 @@ pub enum Dialect {
 impl Dialect {
     /// The cost in steps of compiling `source`, whether or not it compiles.
     pub fn compile_steps(self, source: &[u8]) -> u64 {
-        /// The cost of restoring the heap with the libraries, and of saving the script's image.
+        /// The fixed cost of a compilation: restoring the heap that contains only Lua's libraries, and afterwards
+        /// copying the heap with the compiled script.
         const BASE_STEPS: u64 = 2000;
 
         BASE_STEPS + (self.rules().costs.compile)(source) as u64

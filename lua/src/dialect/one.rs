@@ -1,7 +1,7 @@
 //! The rules of [`Dialect::One`](crate::Dialect::One).
 //!
-//! Existing logs contain scripts of this dialect, and must replay with the same results, so nothing
-//! here may change. Its allocator is `vm/heap/size_classes.rs`.
+//! Existing Raft logs contain scripts of this dialect, and must replay with the same results, so nothing here may
+//! change. The dialect also has its own allocator, in `vm/heap/size_classes.rs`.
 
 use super::rules::{Costs, Memory, Numbers, Rules};
 use crate::elementary;

@@ -1,7 +1,7 @@
 //! Everything in which dialects differ, with the values of the newest one.
 //!
-//! Other code reads a field here, and never asks which dialect it serves. To change what a script
-//! does or costs, add a field, and give each released dialect its old value in that dialect's file.
+//! Other code must read a field of `Rules`, and never compare `Dialect` values. To change a script's behaviour or cost,
+//! add a field here. Then set that field to the old value in the file of each released dialect.
 
 use crate::{number, power, source};
 
@@ -9,11 +9,13 @@ use crate::{number, power, source};
 #[expect(clippy::struct_excessive_bools, reason = "each is one difference between dialects")]
 pub(crate) struct Rules {
     pub(crate) memory: Memory,
-    /// Whether long strings are rehashed (`vm/strings.rs`).
+    /// Whether long strings get a hash of all their bytes. Lua's own hash skips some bytes, which causes collisions
+    /// (see `vm/strings.rs`).
     pub(crate) hashes_all_bytes: bool,
     /// Whether `table.sort`, `insert` and `remove` work on a table's array part directly.
     pub(crate) edits_arrays_in_place: bool,
-    /// Whether the libraries handle edge cases as Redis 7.2 does. See each use for the case.
+    /// Whether the libraries handle certain edge cases as Redis 7.2 does. The edge cases are described where this field
+    /// is read.
     pub(crate) follows_redis_in_edge_cases: bool,
     /// Whether the library `redis` is also called `server`, and has the constants of Valkey.
     pub(crate) has_valkey_names: bool,
@@ -54,31 +56,31 @@ pub(crate) struct Costs {
     pub(crate) compile: fn(&[u8]) -> usize,
     /// Beginning a run.
     pub(crate) start: fn(&RunStart) -> u64,
-    /// One pass over a function's bytecode. The arguments are the length of the source, and the
-    /// number of instructions in its longest function.
+    /// Computes the cost of scanning a function's bytecode once, as Lua does to find a variable's name for an error
+    /// message. The arguments are the length of the source, and the number of instructions in its longest function.
     pub(crate) code_scan: fn(usize, usize) -> usize,
     /// The allocated bytes that cost one step. It must be a power of two.
     pub(crate) bytes_allocated_per_step: usize,
-    /// Copying pieces into a new string.
+    /// How many bytes one step pays for when pieces are concatenated into a new string.
     pub(crate) bytes_joined_per_step: usize,
-    /// Whether an insertion is charged for resizing its table only if it really causes a resize
-    /// (`vm/resize.rs`).
+    /// Whether the cost of inserting a table key is based on an exact prediction of whether Lua will resize the table
+    /// (`vm/resize.rs`). Otherwise every insertion is charged for a search for a free slot.
     pub(crate) predicts_resize: bool,
-    /// An access to a large table that is far from the previous one, and so misses the processor's
-    /// cache.
+    /// The extra cost of accessing a large table far away from the previously accessed slot. Such an access probably
+    /// misses the processor's cache.
     pub(crate) far_access: usize,
     /// The operator `^`.
     pub(crate) power: usize,
     /// `math.pow`, `exp`, `log` and `log10`, on top of the call.
     pub(crate) power_function: usize,
-    /// `cjson.decode` pays for the bytes of its input, and for each escape and each digit.
+    /// The costs of `cjson.decode`. One step pays for `json_bytes_per_step` bytes of input. In addition, each string,
+    /// each escape and each byte of an unquoted literal costs `json_detail` steps.
     pub(crate) json_bytes_per_step: usize,
     pub(crate) json_detail: usize,
-    /// The cost of a command argument that is already a string, in addition to the cost of its
-    /// bytes.
+    /// The cost of passing a string argument to `redis.call`, in addition to the cost of its bytes.
     ///
-    /// In the newest dialect it is low enough that a loop of commands which fitted into the step
-    /// limit of the first dialect still fits.
+    /// The newest dialect has a low value for compatibility. A script that calls commands in a loop, and stayed within
+    /// the step limit in `Dialect::One`, must still stay within it.
     pub(crate) string_argument: usize,
 }
 
@@ -128,12 +130,13 @@ pub(super) const LATEST: Rules = Rules {
     },
 };
 
-/// The cost of starting a run: restoring the script's image, and compiling the script.
+/// The cost in steps of starting a run. It covers restoring the script's image (the saved heap), and compiling the
+/// script.
 ///
-/// A cached script is recompiled only after a restart, or after its image has been evicted. It is
-/// still charged a sixteenth of the compile cost, so that its cost bounds its running time even if
-/// every run has to recompile it. The discount is capped at about the cost of compiling the longest
-/// script, or the longest library.
+/// A script with `is_cached` gets a discount on compiling, because it has to be recompiled only after a restart, or
+/// after its image has been evicted. It still pays a sixteenth of the compile cost, so that its running time stays
+/// bounded by its cost even if every run recompiles it. The discount is capped at about the cost of compiling the
+/// longest allowed script or, for a function, the longest allowed library.
 fn start_steps(start: &RunStart) -> u64 {
     const BYTES_RESTORED_PER_STEP: usize = 256;
     const CACHED_SHARE: u64 = 16;

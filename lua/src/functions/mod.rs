@@ -1,7 +1,8 @@
-//! Loads a library of functions: runs its code once, which registers the functions.
+//! Loads a function library, as for `FUNCTION LOAD`. Loading runs the library's top-level code once, which registers
+//! its functions.
 //!
-//! A loaded library is the image of the heap after that run. Every call starts from this image, so
-//! a function cannot keep state between calls.
+//! The result is an *image*: a copy of Lua's heap after that code has run. Every call of a function starts from this
+//! image, so a function cannot keep state between calls.
 
 mod register;
 
@@ -16,7 +17,8 @@ use crate::vm::interpreter::Vm;
 use crate::vm::meter::Exceeded;
 use crate::vm::stack::{self, Fault, Item, Stack, fail};
 
-// Indexes into the stack. Only the first of these values stays in the image.
+// Indexes into Lua's stack while a library loads. Only `REGISTRY`, the table of registered functions, is still on the
+// stack when the image is taken.
 const REGISTRY: i32 = ERROR_HANDLER + 1;
 const ENVIRONMENT_METATABLE: i32 = REGISTRY + 1;
 const CODE: i32 = ENVIRONMENT_METATABLE + 1;
@@ -30,8 +32,8 @@ const CODE_BYTES_MAX: usize = 1 << 20;
 /// The maximum length of the first line, `#!lua name=…`.
 const METADATA_BYTES_MAX: usize = 4096;
 
-/// The fields of `redis` that a library can use while it loads, in addition to `register_function`.
-/// None of them needs a host.
+/// The fields of the table `redis` that a library's top-level code can use, in addition to `register_function`. No
+/// `Host` is available while a library loads, so fields such as `redis.call` are excluded.
 const VISIBLE_FIELDS: [&str; 7] = [
     "log",
     "LOG_DEBUG",
@@ -107,8 +109,8 @@ pub(crate) fn push_callback(lua: &mut Stack<'_>, position: usize) -> stack::Resu
     register::push_callback(lua, REGISTRY, position)
 }
 
-/// Returns the name in the line `#!lua name=…`, and the code. The code keeps that line's break, so that lines keep
-/// their numbers in errors.
+/// Parses the first line, `#!lua name=…`, and returns the library's name and the code after that line. The code still
+/// begins with the line break, so that line numbers in error messages match the original source.
 fn parse_metadata(source: &[u8]) -> Result<(String, &[u8]), String> {
     let rest = source.strip_prefix(b"#!").ok_or("Missing library metadata")?;
     let end = rest.iter().take(METADATA_BYTES_MAX).position(|byte| *byte == b'\n');
@@ -136,7 +138,8 @@ fn parse_metadata(source: &[u8]) -> Result<(String, &[u8]), String> {
     Ok((name.to_owned(), code))
 }
 
-/// Runs the code, and leaves the registry on the stack.
+/// Runs the library's top-level code, and returns the functions that it has registered. The registry (the Lua table of
+/// those functions) stays on the stack.
 fn run_code(lua: &mut Stack<'_>, code: &[u8]) -> stack::Result<Vec<Function>> {
     if code.len() > CODE_BYTES_MAX {
         return fail(format!("the library exceeds {CODE_BYTES_MAX} bytes; split it up"));
@@ -178,8 +181,8 @@ fn run_code(lua: &mut Stack<'_>, code: &[u8]) -> stack::Result<Vec<Function>> {
     Ok(functions)
 }
 
-/// Pushes the metatable of the environment in which a library loads. Its only global is a
-/// restricted `redis` table, which some dialects also call `server`.
+/// Pushes the metatable for the restricted environment in which a library's top-level code runs. The only global
+/// variable in that environment is a reduced `redis` table. In some dialects, that table is also available as `server`.
 fn push_environment_metatable(lua: &mut Stack<'_>) -> stack::Result {
     // Three tables: the globals, an empty proxy for `redis`, and the fields that the proxy exposes.
     (0..3).try_for_each(|_| lua.push(Item::Table))?;

@@ -1,7 +1,8 @@
 //! `redis.register_function`, and the *registry*: the table in which it collects the functions of a library.
 //!
-//! The array part of the registry has one entry for each call, with that call's arguments. To
-//! detect duplicates, each function's name is also a key, in lower case.
+//! The registry's array part has one entry for each call of `register_function`, which holds the arguments of that
+//! call. In addition, each function's name in lower case is a key of the registry, so that duplicate names can be
+//! detected.
 
 use crate::library::redis::throw;
 use crate::vm::calls::Return;
@@ -18,7 +19,8 @@ const CALLBACK: i64 = 2;
 const DESCRIPTION: i64 = 3;
 const FLAG_BITS: i64 = 4;
 
-/// The registry has this key once the library is loaded.
+/// This key is added to the registry when the library has finished loading. Later calls of `register_function` then
+/// fail.
 const CLOSED: Item<'_> = Item::Boolean(true);
 
 // Indexes into the stack of `register_function`, above its arguments.
@@ -126,8 +128,8 @@ fn take_named(lua: &mut Stack<'_>) -> Result {
     Ok(())
 }
 
-/// Pops a string into the field `index` of the registry entry. Each byte costs a step, because the
-/// string will be copied out of the heap.
+/// Pops a string, and stores it at `index` in the registry entry that is being built. `argument` is its name for the
+/// error message. Each byte costs one step, because the string will later be copied out of Lua's heap.
 fn pop_text(lua: &mut Stack<'_>, index: i64, argument: &str) -> Result {
     let Ok(text) = lua.string(-1) else {
         return fail(format!("{argument} to redis.register_function must be a string"));
@@ -167,8 +169,8 @@ fn pop_flags(lua: &mut Stack<'_>) -> Result {
     lua.set_element(ENTRY, FLAG_BITS)
 }
 
-/// Closes the `registry`, which is on top of the stack, to new registrations, and returns its
-/// functions.
+/// Marks the registry as closed, so that later calls of `register_function` fail, and returns the registered functions.
+/// `registry` is its stack index, and must be the top of the stack.
 pub(super) fn close(lua: &mut Stack<'_>, registry: i32) -> Result<Vec<Function>> {
     lua.push(Item::Boolean(true))?;
     lua.set_field(registry, CLOSED)?;

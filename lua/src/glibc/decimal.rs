@@ -1,7 +1,7 @@
-//! The exact decimal digits of a binary number.
+//! Computes the exact decimal digits of a binary floating-point number.
 //!
-//! The standard library can compute them too, but takes tens of microseconds for a number with a
-//! large exponent. That is far more than a script is charged for.
+//! Rust's standard library can do that too, but takes tens of microseconds for a number with a large exponent. That is
+//! far more time than a script is charged for formatting a number.
 
 /// One round of a conversion yields this many digits.
 const GROUP_DIGITS: usize = 9;
@@ -48,7 +48,8 @@ pub(super) struct Decimal {
 }
 
 impl Decimal {
-    /// Computes the digits of `number`, including at least the first digit after `round_at`.
+    /// Converts `number` to decimal, without rounding. The conversion may stop once it has at least one digit beyond
+    /// `round_at`, which is enough for rounding there.
     pub(super) fn expand(number: Binary, round_at: RoundAt) -> Self {
         let mut decimal = Self { digits: Vec::new(), point: 0, has_more: false };
         if number.mantissa == 0 {

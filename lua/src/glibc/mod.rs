@@ -1,8 +1,9 @@
-//! The functions of the C library that Lua needs, with the results of the GNU C library on x86-64.
+//! Rust versions of the C library functions that Lua needs. They return exactly what the GNU C library returns on
+//! x86-64.
 //!
-//! Existing logs contain scripts that got those results, and must replay identically. Other C
-//! libraries, versions and locales give different results, so `vm/portable.h` makes Lua call these
-//! functions instead.
+//! Existing Raft logs contain scripts that ran with that library, and replaying them must give identical results. Other
+//! C libraries, versions and locales behave differently, so `vm/portable.h` makes Lua call these functions instead of
+//! the system's.
 
 mod decimal;
 pub(crate) mod printf;

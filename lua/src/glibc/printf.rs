@@ -127,7 +127,8 @@ impl<'a> Conversion<'a> {
         self.pad(sign, &text, Padding::MayBeZeros)
     }
 
-    /// The notation that `%g` chooses for a number that was rounded to `significant` digits.
+    /// Formats `decimal` for `%g`, which chooses between plain and scientific notation. `decimal` has already been
+    /// rounded to `significant` digits, and `unrounded_point` is the position of its decimal point before that.
     fn shorter(&self, decimal: &Decimal, significant: i64, unrounded_point: i64) -> Vec<u8> {
         // Despite the flag `#`, the GNU C library drops trailing zeros if the number needs
         // scientific notation only because it was rounded up.
@@ -186,7 +187,8 @@ fn signed(number: f64) -> i64 {
     if number.abs() < SIGNED_END { number as i64 } else { i64::MIN }
 }
 
-/// C's cast to `unsigned long`, which GCC builds from the signed one.
+/// Converts as C's cast to `unsigned long` does with GCC on x86-64. GCC implements that cast with the signed one, which
+/// determines the result for numbers that are out of range.
 fn unsigned(number: f64) -> u64 {
     let bits =
         if number >= SIGNED_END { signed(number - SIGNED_END) ^ i64::MIN } else { signed(number) };

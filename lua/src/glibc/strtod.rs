@@ -8,10 +8,12 @@ use std::cmp::Ordering;
 use super::decimal::{Binary, Decimal, EXPONENT_MIN, RoundAt};
 use crate::nan;
 
-/// The standard library parses a number of up to this many digits in a short time.
+/// Rust's standard library parses a number quickly if it has at most this many digits. Longer numbers are handled by
+/// `round_long`.
 const QUICK_DIGITS_MAX: usize = 19;
 
-/// Exponents are capped at this value. No input has enough digits for the cap to change its value.
+/// A parsed exponent is capped at this value, to avoid overflow. The cap cannot change a result: no input has enough
+/// digits to bring a number with such an exponent back into the range of a double.
 const EXPONENT_MAX: u64 = 1 << 40;
 
 /// Reads a decimal or hexadecimal number, an infinity or a NaN, after any blanks.

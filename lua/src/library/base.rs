@@ -46,8 +46,8 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("xpcall", xpcall),
 ];
 
-/// `pairs` and `ipairs`, each as its name, its iterator, and the function of that name. The
-/// function has the iterator as its upvalue.
+/// The definitions of `pairs` and `ipairs`. Each entry has the name, the iterator that a `for` loop calls repeatedly,
+/// and the global function that starts the loop. The global function holds the iterator as its upvalue.
 pub(super) const ITERATORS: [(&str, Native, Native); 2] = [
     ("pairs", next, |lua| begin_loop(lua, Item::Nil)),
     ("ipairs", next_element, |lua| begin_loop(lua, Item::Number(0.0))),
@@ -77,8 +77,8 @@ pub(super) fn charge_scan_of(lua: &Stack<'_>, arguments: RangeInclusive<i32>) ->
     Ok(Builtin)
 }
 
-/// Charges for a built-in function that walks up the call stack by as many levels as the argument
-/// `level_at` says.
+/// Charges for a built-in function that walks up the call stack, such as `error` or `getfenv`. The argument at the
+/// index `level_at` is the number of levels that it walks.
 fn charge_levels(lua: &mut Stack<'_>, level_at: i32) -> Result<Return> {
     let levels = lua.integer(level_at).unwrap_or(0);
     lua.spend(levels.abs().min(LEVELS_MAX) as usize)?;
@@ -185,8 +185,10 @@ fn pcall(lua: &mut Stack<'_>) -> Result<Return> {
     Ok(Values(lua.len()))
 }
 
-/// `xpcall(function, handler)`. The handler is called after the error has been caught, because the
-/// built-in `xpcall` could run it with the hook switched off.
+/// `xpcall(function, handler)`.
+///
+/// Unlike in standard Lua, the handler is called only after the error has been caught. The built-in `xpcall` could run
+/// the handler while the instruction hook (`vm/hook.rs`) is disabled, and the handler would then escape the step limit.
 fn xpcall(lua: &mut Stack<'_>) -> Result<Return> {
     check_present(lua, 2)?;
     lua.resize(2);
@@ -203,8 +205,9 @@ fn xpcall(lua: &mut Stack<'_>) -> Result<Return> {
     Ok(Values(lua.len() - first_result + 1))
 }
 
-/// Returns whether a call succeeded. Catches the error that the called function raised, which
-/// stays on the stack, and passes every other fault on.
+/// Converts the `result` of calling a Lua function into whether the call succeeded. If the function raised a Lua error,
+/// this returns false, and the error value stays on the stack. Any other failure, such as an exceeded limit, is
+/// propagated.
 fn catch(result: Result) -> Result<bool> {
     match result {
         Ok(()) => Ok(true),

@@ -26,8 +26,8 @@ fn bits(lua: &Stack<'_>, at: i32) -> Result<u32> {
     /// mantissa.
     const BIAS: f64 = (3_u64 << 51) as f64;
 
-    // Above 2^51, the bias trick that Redis uses gives different bits than a cast. Hash functions
-    // in scripts compute products that large, and rely on those bits.
+    // Redis converts the number by adding `BIAS`. Above 2^51, that gives different bits than a cast. Hash functions in
+    // scripts compute products that large, so their results depend on using the same method.
     let number = lua.number(at)?;
     if lua.rules().follows_redis_in_edge_cases {
         return Ok(nan::normalize(number + BIAS, number).to_bits() as u32);

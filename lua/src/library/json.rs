@@ -1,6 +1,7 @@
 //! The library `cjson`: its options, and `cjson.encode`.
 //!
-//! Lua's strings are bytes that need not be UTF-8. No JSON crate allows that, so none is used.
+//! The encoder and the decoder are written by hand. Lua's strings are arbitrary bytes, whereas JSON crates require
+//! UTF-8.
 
 use std::ops::RangeInclusive;
 

@@ -23,7 +23,8 @@ pub(super) fn decode(lua: &mut Stack<'_>) -> Result<Return> {
     let costs = &lua.rules().costs;
     lua.spend(DECODE_STEPS + text.len() / costs.json_bytes_per_step)?;
 
-    // The parser has a copy of the text, and one of its current string.
+    // Count the parser's buffers against the memory limit: a copy of the text, and the current string, which can be
+    // just as long.
     let _copies = lua.hold(2 * text.len())?;
     let text = text.to_vec();
 
@@ -33,7 +34,7 @@ pub(super) fn decode(lua: &mut Stack<'_>) -> Result<Return> {
     parser.advance();
     let result = parser.push_value(lua, 0).and_then(|()| parser.expect(Token::End, "the end"));
 
-    // The error can be ignored here: the meter remembers it, and fails the next charge.
+    // The error can be ignored here. The `Meter` remembers an exceeded limit, so the next charge fails too.
     let _ = lua.spend(parser.details * costs.json_detail);
     result.map(|()| Return::Values(1))
 }
@@ -102,8 +103,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Pushes the key for the element number `index`: that index in an array, or the element's name
-    /// in an object. Consumes the comma, name and colon that precede the element's value.
+    /// Pushes the table key for the next element. In an array, the key is `index`. In an object, it is the name that is
+    /// parsed from the input. Also consumes the comma and the colon that precede the element's value.
     fn push_key(&mut self, lua: &Stack<'_>, is_array: bool, index: i32) -> Result {
         if index > 1 {
             let wanted = if is_array { "comma or array end" } else { "comma or object end" };
@@ -113,7 +114,8 @@ impl Parser<'_> {
             return lua.push(Item::Number(index.into()));
         }
 
-        // The name is pushed before it is checked, since the next token may overwrite it.
+        // Push the name before checking that the token is a string, because `expect` reads the next token, which may
+        // overwrite `self.string`.
         lua.push(Item::String(&self.string))?;
         self.expect(Token::String, "object key string")?;
         self.expect(Token::Punctuation(b':'), "colon")

@@ -1,8 +1,8 @@
 //! The library `math`.
 //!
-//! Functions whose last bit differs between C libraries come from `power.rs` or `elementary.rs`.
-//! The others are Lua's built-in functions, with a charge for parsing any arguments that are
-//! strings.
+//! Some functions, such as `sin` and `pow`, give slightly different results in different C libraries. They are replaced
+//! with the deterministic versions in `power.rs` and `elementary.rs`. Most others are Lua's built-in functions. Their
+//! wrappers only charge steps for converting string arguments to numbers.
 
 use super::base::charge_scan;
 use crate::context::Settings;
@@ -52,8 +52,8 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("tanh", |lua| unary(lua, elementary::tanh)),
 ];
 
-/// Charges for one call of `pow`, `exp`, `log` or `log10`, and returns the dialect's
-/// implementations. If that exceeds the limit, the meter fails the next charge.
+/// Charges for one call of `pow`, `exp`, `log` or `log10`, and returns the dialect's implementations of these
+/// functions. If the charge exceeds the step limit, the `Meter` remembers that, and the next charge fails.
 fn charge_power(lua: &Stack<'_>) -> &'static Numbers {
     let _ = lua.spend(lua.rules().costs.power_function);
     &lua.rules().numbers

@@ -1,9 +1,11 @@
 //! The libraries that a script sees.
 //!
-//! Each library is a list of names and Rust functions, and every function charges steps for its
-//! work. If the cost can be computed from the arguments, the Rust function only charges it and
-//! returns [`Return::Builtin`], and Lua's built-in function then does the work. The other functions
-//! are implemented entirely in Rust. Built-in functions that are not listed are removed.
+//! Each library is a list of names and Rust functions, and every function charges steps (units of work) against the
+//! script's limit. There are two kinds of function. If the cost can be computed from the arguments, the Rust function
+//! only charges that cost and returns [`Return::Builtin`]. Lua's built-in function then does the work. All other
+//! functions are implemented entirely in Rust.
+//!
+//! A built-in function that is not in its library's list is removed, so scripts cannot call it.
 
 pub(crate) mod base;
 mod bit;
@@ -25,8 +27,8 @@ use crate::vm::stack::{Item, Result, Stack, fail};
 const GLOBALS: i32 = 1;
 const LIBRARY: i32 = 2;
 
-/// Installs all libraries. The order decides the addresses of their tables and functions, which
-/// scripts can see, so it must not change.
+/// Installs all libraries. The order of installation must not change, because it determines the addresses of the
+/// libraries' tables and functions, and scripts can observe those addresses.
 pub(crate) fn install(lua: &mut Stack<'_>) -> Result {
     lua.push_globals()?;
 
@@ -84,8 +86,8 @@ fn set(lua: &mut Stack<'_>, name: &str) -> Result {
     lua.set_field(LIBRARY, Item::String(name.as_bytes()))
 }
 
-/// Puts the library `name` at [`LIBRARY`], creating it if Lua has none, and gives it exactly these
-/// `functions`.
+/// Puts the table of the library `name` at the stack index [`LIBRARY`], and replaces its functions with `functions`. If
+/// standard Lua has no such library, the table is created.
 fn open(lua: &mut Stack<'_>, name: &str, functions: &[(&str, Native)]) -> Result {
     let name = Item::String(name.as_bytes());
     lua.resize(GLOBALS);
@@ -98,7 +100,8 @@ fn open(lua: &mut Stack<'_>, name: &str, functions: &[(&str, Native)]) -> Result
 
     remove_unlisted(lua, functions)?;
 
-    // Each function keeps the built-in function of its name, or nil, as its upvalue.
+    // Each Rust function gets Lua's built-in function of the same name as its upvalue, for `Return::Builtin`. If there
+    // is no such built-in function, the upvalue is nil.
     for (name, function) in functions {
         lua.push_field(LIBRARY, Item::String(name.as_bytes()))?;
         lua.push_function(*function, 1)?;
@@ -127,8 +130,8 @@ fn remove_unlisted(lua: &mut Stack<'_>, functions: &[(&str, Native)]) -> Result 
 fn clock(lua: &mut Stack<'_>) -> Result<Return> {
     const STEPS_PER_SECOND: f64 = 25e6;
 
-    // The clock starts at zero even if the run's budget is not `STEPS_MAX`, except in the first
-    // dialect.
+    // `Dialect::One` computes the time from the remaining steps, so its clock does not start at zero if the run's
+    // budget differs from `STEPS_MAX`. Later dialects always start at zero.
     let steps_taken = if lua.rules().follows_redis_in_edge_cases {
         lua.meter().steps_taken() as f64
     } else {

@@ -19,7 +19,8 @@ const UNPACK_DEPTH_MAX: usize = 200;
 const PACK_VALUE_STEPS: usize = 3;
 const READ_STEPS: usize = 2;
 
-// The markers. In a family such as `UINT_8..=UINT_64`, each marker doubles the width of the number.
+// The marker bytes. In a series such as `UINT_8..=UINT_64`, each marker stands for a number twice as wide as the
+// previous one.
 const POSITIVE_FIXINT_LAST: u8 = 0x7f;
 const FIXMAP: u8 = 0x80;
 const FIXARRAY: u8 = 0x90;
@@ -73,7 +74,8 @@ fn write(out: &mut Vec<u8>, marker: u8, number: u64, len: usize) {
     out.extend_from_slice(&number.to_be_bytes()[8 - len..]);
 }
 
-/// Writes a length of 16 bits after `marker_16`, or one of 32 bits after the next marker.
+/// Writes a marker followed by the length `len`. If the length fits into 16 bits, the marker is `marker_16`. Otherwise
+/// it is `marker_16 + 1`, and the length has 32 bits.
 fn write_length(out: &mut Vec<u8>, marker_16: u8, len: u64) {
     if len < 1 << 16 { write(out, marker_16, len, 2) } else { write(out, marker_16 + 1, len, 4) }
 }

@@ -1,7 +1,7 @@
 //! A backtracking matcher for Lua's patterns (section 5.4.1 of the Lua 5.1 manual).
 //!
-//! Lua's built-in matcher can backtrack practically forever, and can overflow the thread's stack.
-//! This one charges steps for each attempt, and limits its recursion depth.
+//! Lua's built-in matcher is not used, because it can backtrack practically forever, and can overflow the thread's
+//! stack. This matcher charges each attempt against the script's step limit, and limits its recursion depth.
 //!
 //! A *class* is a pattern item that matches one byte: `a`, `.`, `%a` or `[a-z]`.
 
@@ -190,8 +190,8 @@ impl<'a> Matcher<'a> {
         Ok(inner_len.map(|inner_len| inner_len + 2))
     }
 
-    /// Matches `%f`: whether the byte at `at` is in `set` and the byte before it is not. Zero bytes
-    /// stand in beyond both ends of the text.
+    /// Matches the frontier pattern `%f`: whether the byte at `at` is in `set` and the byte before it is not. Positions
+    /// before the start and after the end of the text count as zero bytes.
     fn is_frontier(&self, set: &[u8], at: usize) -> bool {
         let is_in_set = |at| class_contains(set, self.text.get(at).copied().unwrap_or(0));
         !is_in_set(at.wrapping_sub(1)) && is_in_set(at)

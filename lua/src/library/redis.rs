@@ -14,8 +14,8 @@ use crate::vm::stack::{Fault, Item, Result, Stack};
 /// reports.
 const COMMAND_STEPS: usize = 100;
 
-/// An argument costs more than a copy would, because the store may keep it. At this rate, a run of
-/// `STEPS_MAX` steps can pass at most 60 MB to the store.
+/// The rate at which the bytes of a command's arguments are charged. It is more expensive than copying them, because
+/// the store may keep the bytes. At this rate, a script with `STEPS_MAX` steps can pass at most 60 MB to the store.
 const ARGUMENT_BYTES_PER_STEP: usize = 2;
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
@@ -114,8 +114,7 @@ fn acl_check_cmd(lua: &mut Stack<'_>) -> Result<Return> {
 
     let text_at = |at| match lua.item(at) {
         Item::String(text) => Cow::Borrowed(text),
-        // The only numeric argument that affects the check is a count of keys, so an integer is
-        // enough.
+        // Truncating to an integer is harmless. The only numeric argument that affects an ACL check is a count of keys.
         Item::Number(number) => (number as i64).to_string().into_bytes().into(),
         _ => Cow::default(),
     };

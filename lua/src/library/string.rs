@@ -37,14 +37,14 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("upper", |lua| transform(lua, <[u8]>::make_ascii_uppercase)),
 ];
 
-/// Charges for a built-in function that reads only as much of its string as it returns. Its two
-/// positions may be strings that Lua has to parse.
+/// Charges for a built-in function such as `string.byte`, whose work does not depend on the length of its string. The
+/// charge covers only the two position arguments, which may be strings that Lua has to parse as numbers.
 fn charge_slice(lua: &mut Stack<'_>) -> Result<Return> {
     lua.string(1)?;
     charge_scan_of(lua, 2..=3)
 }
 
-/// Charges for the built-in `string.sub(text, first [, last])`, and makes room for its result.
+/// Charges for the built-in `string.sub(text, first [, last])`. Also ensures that Lua's heap has space for the result.
 fn sub(lua: &mut Stack<'_>) -> Result<Return> {
     charge_slice(lua)?;
     let len = lua.string(1)?.len() as f64;
@@ -76,8 +76,9 @@ fn format(lua: &mut Stack<'_>) -> Result<Return> {
 
     lua.meter().check_memory(result_bytes_max)?;
 
-    // Lua repeatedly concatenates pieces of similar length until one string remains, and each round
-    // leaves garbage. `%q` produces many pieces, and so more rounds.
+    // Ensure that the heap has space for the intermediate strings too. Lua builds the result in rounds, each of which
+    // concatenates pieces of similar length and leaves the old pieces as garbage. `%q` produces many pieces, and so
+    // needs more rounds.
     let has_quotes = matches!(lua.item(1), Item::String(template) if memchr::memmem::find(template, b"%q").is_some());
     let rounds = if has_quotes && lua.len() > 1 { 8 } else { lua.len().max(1).ilog2() as usize };
     lua.make_room(result_bytes_max / EXPANSION_MAX * (2 + rounds))?;
@@ -102,7 +103,8 @@ fn rep(lua: &mut Stack<'_>) -> Result<Return> {
     lua.return_one(Item::String(&text.repeat(count)))
 }
 
-/// The cost of assembling a string of `bytes` from pieces, which is charged as four copies.
+/// The cost in steps of assembling a string of `bytes` bytes from pieces. It is charged as if each byte were copied
+/// four times.
 pub(super) fn build_steps(lua: &Stack<'_>, bytes: usize) -> usize {
     4 * bytes / lua.rules().costs.bytes_joined_per_step
 }
@@ -283,10 +285,11 @@ fn push_replacement_function(lua: &mut Stack<'_>) -> Result<bool> {
     Ok(true)
 }
 
-/// Makes room for `bytes` more in a string that is being built outside Lua's heap.
+/// Prepares `out`, a string that is being built outside Lua's heap, for `bytes` more bytes. Fails if it would then
+/// exceed the script's memory limit.
 pub(super) fn grow(lua: &Stack<'_>, out: &mut Vec<u8>, bytes: usize) -> Result {
-    /// Limits the spare capacity. A `Vec` would double, and `ulimit -d` also counts the unused
-    /// half.
+    /// The most spare capacity that a large buffer gets. By default a `Vec` would double its capacity, and the unused
+    /// half would count against `ulimit -d`.
     const SPARE_BYTES_MAX: usize = 4 << 20;
 
     let len = out.len() + bytes;

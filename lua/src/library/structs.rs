@@ -209,8 +209,8 @@ fn unpack(lua: &mut Stack<'_>) -> Result<Return> {
     Ok(Values(lua.len() - 2))
 }
 
-/// Pops the value of the previous field, which is the length of a `c0` field. The two arguments of
-/// [`unpack`] lie below the values.
+/// Pops the length of a `c0` field, which is the value that the previous field has unpacked. Fails if there is no such
+/// value: the bottom two values on the stack are the arguments of [`unpack`].
 fn pop_length(lua: &mut Stack<'_>) -> Result<usize> {
     match lua.number(-1) {
         Ok(len) if lua.len() > 2 => {

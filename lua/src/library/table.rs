@@ -42,8 +42,9 @@ fn concat(lua: &mut Stack<'_>) -> Result<Return> {
     lua.return_one(Item::String(&text))
 }
 
-/// Calls the visitor, which is the second argument, with the key and the value on top of the stack,
-/// and pushes its result. Returns whether that result ends the loop, as any but nil does.
+/// Performs one iteration of `table.foreach` or `table.foreachi`. It calls the visitor (the second argument) with the
+/// key and the value that are on top of the stack, and pushes the visitor's result. Returns true if that result is not
+/// nil, which ends the loop.
 fn visit(lua: &mut Stack<'_>) -> Result<bool> {
     // Each push moves the top, so -3 is first the key and then the value.
     lua.push_copy(2)?;
@@ -90,7 +91,8 @@ fn insert(lua: &mut Stack<'_>) -> Result<Return> {
     };
 
     for index in (position..=len).rev() {
-        // The element above `index` has moved on, so its slot is free for the new one.
+        // Fast path: shift all remaining elements at once, if they are in the table's array part. The element at
+        // `index + 1` has already been moved up, so the rotation may reuse its slot.
         if index < len && lua.rotate(1, position..=index + 1, Toward::End) {
             break;
         }
@@ -140,9 +142,9 @@ fn remove(lua: &mut Stack<'_>) -> Result<Return> {
 
 /// `table.sort(list [, comparator])`.
 ///
-/// A list of only numbers or only strings, without a comparator, may be sorted in Rust
-/// (`sort_plain`). All other lists go to Lua's built-in function, so that equal elements end up in
-/// the same order as in Redis. Its work is charged through the calls of the comparator.
+/// If there is no comparator, and the list has only numbers or only strings, it may be sorted in Rust (`sort_plain`).
+/// All other lists are sorted by Lua's built-in function, so that equal elements end up in the same order as in Redis.
+/// The built-in sort is not charged directly: the script pays for the instructions of each comparator call.
 fn sort(lua: &mut Stack<'_>) -> Result<Return> {
     lua.check_writable(1)?;
     let len = lua.length(1)?;
@@ -150,8 +152,8 @@ fn sort(lua: &mut Stack<'_>) -> Result<Return> {
         return Ok(Values(0));
     }
 
-    // Filling a hole outside the array part could make Lua resize the table, and that work would
-    // not be charged.
+    // Reject a list with a nil element, unless the whole list is in the table's array part. Otherwise the sort could
+    // store a new key and make Lua resize the table, and that work would not be charged.
     let may_have_holes = lua.is_in_array(1, len);
     for index in 1..=len {
         if lua.push_element(1, index)? == Item::Nil && !may_have_holes {
@@ -160,7 +162,8 @@ fn sort(lua: &mut Stack<'_>) -> Result<Return> {
         lua.pop(1);
     }
 
-    // Lua's default comparison would bypass the hook, so the default comparator is Lua code.
+    // Lua's default comparison is C code, which the instruction hook cannot charge. So supply an equivalent comparator
+    // that is written in Lua.
     if lua.item(2) == Item::Nil {
         lua.resize(1);
         lua.compile(b"local a, b = ... return a < b", b"=sort")?;
@@ -171,7 +174,7 @@ fn sort(lua: &mut Stack<'_>) -> Result<Return> {
 /// The facts about a table's keys by which an encoder chooses between an array and a map.
 pub(super) struct KeySummary {
     pub(super) count: i64,
-    /// The largest key if all keys are positive integers, which gives 0 for an empty table.
+    /// The largest key, if all keys are positive integers, and otherwise `None`. For an empty table it is `Some(0)`.
     pub(super) largest_index: Option<i64>,
 }
 

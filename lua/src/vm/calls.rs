@@ -1,7 +1,8 @@
 //! Calls from Lua into Rust and from Rust into Lua, and the compiler.
 //!
-//! Lua calls every library function through [`trampoline`]. The Rust function returns its failure
-//! as a [`Fault`], and the trampoline raises the Lua error after all Rust values have been dropped.
+//! Lua calls every library function through the C function [`trampoline`]. Lua raises errors with `longjmp`, which
+//! would skip Rust's destructors. So a library function returns its failure as a [`Fault`], and the trampoline raises
+//! the Lua error only after all Rust values have been dropped.
 
 use std::ffi::{CStr, CString, c_int, c_void};
 use std::mem;
@@ -39,8 +40,8 @@ pub(crate) enum Return {
     Builtin,
 }
 
-/// How [`trampoline`] ends a call. The value owns no memory, so Lua's `longjmp` may safely skip its
-/// frame.
+/// Tells [`trampoline`] how to end a call. This type owns no memory, so it is safe for Lua's `longjmp` to skip the
+/// stack frame that holds it.
 #[derive(Clone, Copy)]
 enum Exit {
     Return(Return),
@@ -52,9 +53,8 @@ enum Exit {
 
 /// The C function behind every [`Native`].
 unsafe extern "C-unwind" fn trampoline(state: *mut lua_State) -> c_int {
-    // SAFETY: `push_function` made this closure with a `Native` as its first upvalue, which no
-    // script can reach. All calls that may jump are made from this function, which has nothing to
-    // drop.
+    // SAFETY: `push_function` made this closure with a `Native` as its first upvalue, which no script can reach. All
+    // calls that may `longjmp` are made directly from this function, which has nothing to drop.
     unsafe {
         let mut lua = Stack { state, shared: Shared::of(state) };
         let native = ffi::lua_touserdata(state, ffi::lua_upvalueindex(1));
@@ -64,8 +64,8 @@ unsafe extern "C-unwind" fn trampoline(state: *mut lua_State) -> c_int {
                 let builtin = ffi::lua_tocfunction(state, ffi::lua_upvalueindex(2));
                 let count = builtin.expect("Lua has a function of this name")(state);
 
-                // Charge for the results. If that exceeds the limit, the meter fails the next
-                // charge.
+                // Charge for the results, and finish interning those that are strings. An error can be ignored here:
+                // the `Meter` remembers an exceeded limit, so the next charge fails too.
                 let _ = (1..=count).try_for_each(|at| lua.spend(1).and(lua.intern(-at)));
                 count
             }
@@ -132,17 +132,20 @@ impl Stack<'_> {
         Ok(())
     }
 
-    /// Calls the function that lies below the top `arguments` values, and replaces function and
-    /// arguments with `results` results (`None` keeps all). If the function raises an error, that
-    /// error replaces them, and this method fails with [`Fault::Thrown`].
+    /// Calls a Lua function in protected mode, like `lua_pcall`. The stack must end with the function, followed by
+    /// `arguments` values. They are all replaced with the function's results. `results` is the number of results to
+    /// keep, or `None` for all.
+    ///
+    /// If the function raises an error, the error value takes the place of the results, and this method fails with
+    /// [`Fault::Thrown`].
     pub(crate) fn call(&mut self, arguments: i32, results: Option<u8>) -> Result {
         self.call_with_handler(arguments, results, 0)
     }
 
     /// Like [`call`](Self::call), but passes an error through the function at the index `handler`.
     ///
-    /// The handler must be a [`Native`]. After an error in the hook, Lua runs the handler with the
-    /// hook switched off, so Lua code would run unmetered.
+    /// The handler must be a [`Native`], and not Lua code. If the instruction hook has raised the error, Lua runs the
+    /// handler with that hook disabled. A handler written in Lua would then escape the step limit.
     pub(crate) fn call_with_handler(
         &mut self,
         arguments: i32,
@@ -206,8 +209,9 @@ impl Stack<'_> {
         super::portable::FOLDED_POW.set(self.rules().numbers.folded_pow);
         self.note_code(source.len(), 0);
 
-        // The compiler does not protect the chunk's name from Lua's garbage collector
-        // (CVE-2025-49844). For a dialect in which that collector runs, the name stays on the stack.
+        // Lua's compiler does not protect the chunk's name from the garbage collector (CVE-2025-49844). In
+        // `Dialect::One`, the collector can run during compilation. Keep the name on the stack, so that it is not
+        // freed.
         let name = name.iter().copied().take(CHUNK_NAME_BYTES_MAX);
         let name: Vec<u8> = name.take_while(|byte| *byte != 0).collect();
         self.push(Item::String(&name))?;
@@ -229,12 +233,15 @@ impl Stack<'_> {
         self.inspect_code(source.len())
     }
 
-    /// Prepares the function that the compiler has pushed, and the functions inside it, for a run.
+    /// Prepares the newly compiled function on top of the stack, and all functions nested in it, for running. It
+    /// rehashes their long string constants (see `strings.rs`), and records the size of their bytecode. Fails if a
+    /// vararg function has more parameters than the dialect allows.
     fn inspect_code(&self, source_bytes: usize) -> Result {
         let mut parameters = 0;
         let mut rehash_steps = 0;
-        // SAFETY: the compiler has pushed a Lua function. Its constants are live, and are keys only
-        // of the compiler's own tables, which are garbage now.
+        // SAFETY: the compiler has pushed a Lua function, whose constants are live. A string must not be rehashed while
+        // it is a key of a live table. These constants are keys only of the compiler's own tables, which are garbage
+        // now.
         unsafe {
             let main = &*(*self.value(-1).pointer::<Closure>()).proto;
             main.for_each(&mut |proto| {
@@ -245,7 +252,7 @@ impl Stack<'_> {
                 }
             });
         }
-        // The error can be ignored here: the meter remembers it, and fails the next charge.
+        // The error can be ignored here. The `Meter` remembers an exceeded limit, so the next charge fails too.
         let _ = self.spend(rehash_steps);
 
         let parameters_max = self.rules().vararg_parameters_max;
@@ -257,8 +264,8 @@ impl Stack<'_> {
         Ok(())
     }
 
-    /// Raises the cost of a pass over bytecode, if a newly compiled function makes it more
-    /// expensive.
+    /// Records the size of a newly compiled function. `code_scan_steps` is the cost of scanning the longest bytecode of
+    /// this run, so it is raised if this function costs more.
     fn note_code(&self, source_bytes: usize, instructions: usize) {
         let steps = (self.rules().costs.code_scan)(source_bytes, instructions);
         self.shared.code_scan_steps.update(|old| old.max(steps));

@@ -1,8 +1,8 @@
-//! The part of Lua's C API that we call, bound to the names of `prefix.h`.
+//! Declarations for the part of Lua's C API that this crate calls. They link to the prefixed symbol names that
+//! `prefix.h` defines.
 //!
-//! The functions of `mlua-sys` belong to another copy of Lua, which is compiled without
-//! `portable.h`. Their state type differs from this module's [`lua_State`], so mixing up the two is
-//! a compile error.
+//! Do not call the functions of `mlua-sys`. They belong to another copy of Lua, which is compiled without `portable.h`.
+//! Their state type differs from this module's [`lua_State`], so mixing up the two copies is a compile error.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::ptr;

@@ -1,5 +1,5 @@
-//! The hook that Lua calls before each instruction. It charges steps for the instruction, and
-//! prevents scripts from changing the libraries.
+//! The hook that Lua calls before each instruction. It charges the instruction's cost in steps (units of about 20 ns)
+//! against the script's limit. It also prevents scripts from changing Lua's libraries.
 //!
 //! Counting instructions would not bound a script's time: one instruction can compare two strings
 //! of many megabytes, or search thousands of keys that have the same hash. So the hook decodes the
@@ -39,8 +39,8 @@ const METATABLES_MAX: usize = 100;
 /// The cost of converting a string operand into a number, in addition to the cost of its bytes.
 const PARSE_STEPS: usize = 8;
 
-/// A call, or a chain of calls to metamethods and library functions, may grow a stack that has
-/// fewer free slots than this.
+/// If Lua's stack has fewer free slots than this, the next call may make Lua enlarge it. The number is large because
+/// one instruction can start a whole chain of metamethods and library functions.
 const SPARE_SLOTS: usize = 20_000;
 
 const BYTES_COMPARED_PER_STEP: usize = 2;
@@ -73,8 +73,8 @@ pub(super) unsafe extern "C-unwind" fn before_instruction(
             }
         }
 
-        // The error needs no message, since the meter knows which limit was exceeded. A script
-        // that catches the error gets it again at its next instruction.
+        // A limit was exceeded. The error needs no message, because the `Meter` records which limit it was. If the
+        // script catches the error, this hook raises it again at the next instruction.
         ffi::lua_pushnil(state);
         ffi::lua_error(state);
     }
@@ -138,8 +138,8 @@ impl Frame<'_> {
         }
     }
 
-    /// Does the [`FollowUp`] of the previous instruction, if it has one. Returns the steps that
-    /// remain to be charged for that instruction.
+    /// Performs the [`FollowUp`] that the hook has scheduled for the result of the previous instruction, if there is
+    /// one. Returns its cost in steps, which the caller must charge.
     fn finish_previous(&self) -> usize {
         // SAFETY: an instruction with a follow-up calls no function, so the register belongs to
         // this frame.
@@ -160,8 +160,8 @@ impl Frame<'_> {
     /// Collects garbage if necessary to fit a block of `bytes`. This invalidates all references to
     /// values.
     ///
-    /// If the block does not fit, the meter records that, and the hook raises an error before Lua
-    /// allocates it.
+    /// If the block still does not fit, the `Meter` records that the memory limit is exceeded. The hook then raises an
+    /// error, so Lua never allocates the block.
     fn make_room(&self, bytes: usize) {
         // SAFETY: a hook may collect garbage, and Lua restores the end of the frame afterwards.
         unsafe {
@@ -215,7 +215,8 @@ impl Frame<'_> {
         unsafe { (*self.state).top.offset_from_unsigned((*(*self.state).call).function) }
     }
 
-    /// Makes room for a large stack that is about to double.
+    /// If Lua's stack is large and almost full, ensures that the heap has space for a stack of twice the size. Lua
+    /// doubles the stack when it runs out of slots.
     fn make_room_for_stack(&self) {
         // SAFETY: the state is live.
         let State { top, stack, stack_end, .. } = unsafe { &*self.state };
@@ -241,8 +242,8 @@ impl Frame<'_> {
 
     /// The cost of `target = base ^ exponent`.
     ///
-    /// Also arranges for Lua's result to be overwritten with the dialect's, because the
-    /// last bit of C's `pow` depends on the C library and on the processor.
+    /// Also computes the power with the dialect's deterministic function, and schedules a `FollowUp` that overwrites
+    /// Lua's own result with it. Lua uses C's `pow`, whose last bit depends on the C library and on the processor.
     fn power_steps(&self, target: usize, base: usize, exponent: usize) -> usize {
         if let (Some(base), Some(exponent)) = (self.number(base), self.number(exponent)) {
             let power = (self.shared.rules.numbers.pow)(base, exponent);
@@ -267,8 +268,9 @@ impl Frame<'_> {
         }
     }
 
-    /// The cost of reading or writing the operand `key` in `table`, and in each table that
-    /// `__index` or `__newindex` leads to. Returns `None` for a write to a library.
+    /// The cost of reading or writing the operand `key` in `table`. It includes the lookups in all other tables that
+    /// Lua reaches through `__index` or `__newindex`. Returns `None` if the access would write to a read-only table,
+    /// such as a library.
     fn access_steps(&self, table: Option<&Table>, key: usize, access: Access) -> Option<usize> {
         let metamethod_name = match access {
             Access::Read => self.shared.index_name.get(),
@@ -309,8 +311,8 @@ impl Frame<'_> {
         Some(steps)
     }
 
-    /// The extra cost of a likely CPU cache miss: the table is large, and the slot that `search`
-    /// found is far from the one accessed last.
+    /// The extra cost of a likely CPU cache miss. It is charged if `table` is large, and the slot that `search` found
+    /// is far from the slot of the previous access to a large table.
     fn distance_steps(&self, table: &Table, search: &Search<'_>) -> usize {
         const LARGE_SLOTS: usize = 1 << 16;
         const NEAR_SLOTS: usize = 64;
@@ -350,12 +352,13 @@ impl Frame<'_> {
         if objects == 0 {
             self.shared.follow_up.set(Some(FollowUp::Intern(target)));
         } else if last - first > 1 {
-            // Lua concatenates the result of each `__concat` with the other operands. That result
-            // is not known yet, so it is charged as if it were a string as large as the heap.
+            // Lua will call `__concat`, and concatenate each result with the other operands. The length of such a
+            // result is not known yet, so charge for the worst case: a string as large as the whole heap.
             return objects * self.shared.heap.len() / BYTES_COPIED_PER_STEP + copy_steps;
         }
 
-        // The meter remembers an exceeded limit, so the hook raises an error before Lua allocates.
+        // If the result would exceed the memory limit, the `Meter` records that. The hook then raises an error before
+        // Lua allocates the string.
         let _ = self.shared.meter.check_memory(bytes);
         last - first + numbers * PRINT_STEPS + copy_steps
     }

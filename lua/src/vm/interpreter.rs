@@ -1,4 +1,5 @@
-//! Owns one Lua state, and restores that state from an image before each use.
+//! `Vm`, which owns one Lua state. Before each use, the state's heap is restored from an *image* (a saved byte-for-byte
+//! copy), so that nothing carries over from one script to the next.
 
 use std::mem;
 use std::ptr::NonNull;
@@ -17,7 +18,8 @@ use crate::dialect::Rules;
 /// A Lua state. It is never closed: all of its memory lies in the heap, which is unmapped on drop.
 pub(crate) struct Vm {
     state: *mut lua_State,
-    /// An `Rc` because Lua holds a second pointer to the value, which a `Box` would not allow.
+    /// This is an `Rc` and not a `Box`, because Lua holds a second, raw pointer to the value. A `Box` would assert
+    /// unique access.
     shared: Rc<Shared>,
 }
 
@@ -64,8 +66,10 @@ impl Vm {
         (Self { state, shared }, image)
     }
 
-    /// Restores `image`, and runs `action` without a host. Returns the image of the resulting heap,
-    /// and the cost of one pass over the bytecode in it.
+    /// Builds a new image from an existing one: restores `image`, runs `action` within `steps`, and copies the
+    /// resulting heap. `action` cannot call commands, because there is no `Host`.
+    ///
+    /// Also returns the cost of scanning the new image's bytecode once, which `enter` needs as `code_scan_steps`.
     pub(crate) fn derive(
         &mut self,
         image: &Image,

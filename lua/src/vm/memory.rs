@@ -1,16 +1,18 @@
 //! Charges for allocations, collects garbage, and enforces the memory limit.
 //!
-//! Lua's incremental collector is stopped, because it falls far behind when a script creates large
-//! strings, and because its work cannot be metered. Instead, the allocator records when a
-//! collection is due, and the hook or the next push runs a full one. A script exceeds the limit
-//! only if its live data does, or if fragmentation grows the heap to about 1.5 times the limit.
+//! Lua's incremental collector is stopped, because it falls far behind when a script creates large strings, and because
+//! its work cannot be charged to the script. Instead, the allocator sets a flag when a collection is due. The
+//! instruction hook (`hook.rs`) or the next `Stack::push` then runs a full collection.
+//!
+//! Garbage therefore does not count against the memory limit. A script exceeds the limit only if its live data does, or
+//! if fragmentation grows the heap to about 1.5 times the limit.
 //!
 //! The allocator grants a block even if it exceeds the limit. If the allocation failed, Lua would
 //! `longjmp` over the Rust functions that are running. To limit the overshoot, each operation that
 //! can allocate much memory at once calls [`Shared::make_room`] first.
 //!
-//! With [`Memory::SizeClasses`](crate::dialect::Memory), Lua's own collector runs, and the limit
-//! applies to the size of the heap.
+//! The above does not apply to `Dialect::One`, which uses [`Memory::SizeClasses`](crate::dialect::Memory). There, Lua's
+//! own collector runs, and the limit applies to the size of the heap.
 
 use std::cell::Cell;
 use std::ffi::c_void;
@@ -21,13 +23,14 @@ use super::meter::{Exceeded, MEMORY_BYTES_MAX};
 use super::shared::{GcTrigger, Shared};
 use crate::context::Limits;
 
-/// A margin below the maximum heap size.
+/// The size of a safety margin just below the maximum heap size.
 ///
-/// `make_room` keeps the blocks that it checks out of this margin. If a small, unchecked block
-/// extends into it, a collection becomes due.
+/// Large allocations are checked in advance by `make_room`, which does not let them extend into the margin. Small
+/// allocations are not checked. If one of them extends into the margin, a garbage collection becomes due.
 const CROWDED_MARGIN_BYTES: usize = 8 << 20;
 
-/// The heap and the buffers outside it may together take this many times the limit of memory.
+/// Lua's heap and the temporary Rust buffers of library functions may together use this many times the script's memory
+/// limit.
 const RUN_FACTOR: usize = 2;
 pub(crate) const RUN_BYTES_MAX: usize = RUN_FACTOR * MEMORY_BYTES_MAX;
 
@@ -35,15 +38,15 @@ pub(crate) const RUN_BYTES_MAX: usize = RUN_FACTOR * MEMORY_BYTES_MAX;
 /// short script therefore needs no collection.
 const GARBAGE_BYTES_MIN: usize = 512 << 10;
 
-/// The extra cost of memory that the run uses for the first time, because the system has to provide
-/// new pages.
+/// Each time the heap grows beyond its previous peak in this run, one extra step is charged for this many bytes of
+/// growth. That pays for the operating system providing new pages.
 const FRESH_BYTES_PER_STEP: usize = 48;
 
 // The cost of a collection.
 const STEPS_PER_COLLECTED_BLOCK: usize = 5;
 const BYTES_COLLECTED_PER_STEP: usize = 256;
 
-/// A guard that counts a buffer outside the heap as memory of the run until it is dropped.
+/// While this guard exists, a Rust buffer outside Lua's heap counts as memory of the running script.
 pub(crate) struct BufferGuard<'a> {
     held_bytes: &'a Cell<usize>,
     before: usize,
@@ -102,8 +105,8 @@ impl Shared {
         }
     }
 
-    /// Collects garbage if that is due or if the heap has no room for a block of `bytes`. Fails if
-    /// it has no room afterwards.
+    /// Ensures that the heap has space for a block of `bytes`. Collects garbage if a collection is due, or if the block
+    /// does not fit. Fails if the block still does not fit afterwards.
     ///
     /// # Safety
     ///
@@ -209,7 +212,8 @@ impl Shared {
     }
 }
 
-/// Lua's allocator. The meter remembers an exceeded limit, and ends the script at its next step.
+/// The allocation function that Lua calls. It charges steps for each allocation, but cannot report an exceeded limit
+/// itself. The `Meter` remembers the limit, so the script is stopped at its next charge.
 pub(super) unsafe extern "C" fn allocate(
     shared: *mut c_void,
     old: *mut c_void,

@@ -96,14 +96,15 @@ impl Meter {
         self.require(left.is_some(), Exceeded::Steps)
     }
 
-    /// Ends the run if `bytes` exceeds the memory limit. Separate calls are not added up.
+    /// Fails, and records that the run has exceeded its memory limit, if `bytes` alone is above that limit. The amounts
+    /// of separate calls are not added up.
     #[inline]
     pub(crate) fn check_memory(&self, bytes: usize) -> Result<(), Exceeded> {
         self.require(bytes <= self.memory_bytes_max(), Exceeded::Memory)
     }
 
-    /// Records `limit` as exceeded unless the run `is_within` it. Fails with the first limit
-    /// recorded.
+    /// If `is_within` is false, records that the run has exceeded `limit`, unless an exceeded limit is already
+    /// recorded. Fails with the recorded limit if there is one, even from an earlier call.
     #[inline]
     pub(super) fn require(&self, is_within: bool, limit: Exceeded) -> Result<(), Exceeded> {
         if !is_within && self.exceeded.get().is_none() {

@@ -1,5 +1,5 @@
-//! A view of Lua's internal structures. It tells how much work an operation will be,
-//! which Lua's API does not reveal.
+//! Rust definitions of Lua's internal structures. The cost model reads them to predict how much work an operation will
+//! take, which Lua's API does not reveal.
 //!
 //! Each struct has the layout of the first fields of a C struct in `lobject.h` or `lstate.h` of Lua
 //! 5.1.5, the final release of that version. Fields that are never read only keep the offsets
@@ -206,7 +206,8 @@ impl Proto {
 pub(super) struct Search<'a> {
     /// The number of nodes that were visited.
     pub(super) steps: usize,
-    /// If the key has a slot: its position in traversal order, and its value, which may be nil.
+    /// `Some` if the key has a slot in the table. It holds the slot's position in the order of `next`, and the slot's
+    /// value, which may be nil.
     pub(super) slot: Option<(usize, &'a Value)>,
 }
 
@@ -252,8 +253,8 @@ impl Table {
         self.search_by(key, |found| found.equals(key) || is_collectable && found.equals(&deleted))
     }
 
-    /// Looks in the array part, or else along the collision chain of `key` for a key that
-    /// `is_wanted`.
+    /// Looks for `key` in the array part. If the key does not belong there, walks its collision chain in the hash part,
+    /// and stops at the first key for which `is_wanted` returns true.
     fn search_by(&self, key: &Value, is_wanted: impl Fn(&Value) -> bool) -> Search<'_> {
         let mut search = Search { steps: 0, slot: None };
         if key.is_nil() {
@@ -308,7 +309,8 @@ impl Table {
         node.value.is_nil() && !is_dummy
     }
 
-    /// The number of nodes that Lua passes on its search for a free one, if there is one.
+    /// The number of nodes that Lua will skip when it searches the hash part for a free node. Returns `None` if no node
+    /// is free.
     pub(super) fn distance_to_free_node(&self) -> Option<usize> {
         let candidates = &self.nodes()[..self.index_of(self.last_free)];
         candidates.iter().rev().position(|node| node.key.is_nil())
@@ -316,8 +318,9 @@ impl Table {
 
     /// The cost of the operator `#`.
     ///
-    /// Lua doubles an index until it finds nil, and then bisects, which takes as many searches
-    /// again. If the index overflows, Lua counts the elements one by one.
+    /// Lua doubles an index until it finds nil, and then does a binary search. The binary search needs about as many
+    /// lookups as the doubling, so each lookup is charged twice. If the index overflows, Lua counts the elements one by
+    /// one.
     pub(super) fn length_steps(&self) -> usize {
         const BASE_STEPS: usize = 2;
 

@@ -11,8 +11,8 @@ use crate::glibc::strtod;
 use crate::{elementary, nan, number};
 
 thread_local! {
-    /// The function that Lua's compiler on this thread uses to fold `^` of two literals. It is
-    /// thread-local because Lua passes no state to that call.
+    /// The function with which Lua's compiler evaluates `^` of two literals (constant folding). It depends on the
+    /// dialect. It is stored in a thread-local variable, because Lua does not pass its state to that call.
     pub(super) static FOLDED_POW: Cell<fn(f64, f64) -> f64> = const { Cell::new(elementary::system_pow) };
 }
 

@@ -21,7 +21,7 @@ const ARRAY_BITS_MAX: usize = 26;
 #[derive(Clone, Copy, Default)]
 pub(super) struct Insertion {
     pub(super) steps: usize,
-    /// The size of the new parts of a large table.
+    /// The bytes that Lua will allocate to resize the table. It is 0 if there is no resize, or if the table is small.
     pub(super) bytes: usize,
 }
 

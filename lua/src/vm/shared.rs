@@ -1,5 +1,5 @@
-//! The state that the allocator, the hook and the library functions share. They reach it through
-//! the allocator's user-data pointer, which Lua keeps.
+//! The state that the allocator, the instruction hook and the library functions share. These are all callbacks from
+//! Lua's C code. They find the state through the user-data pointer that Lua stores for its allocator.
 
 use std::cell::Cell;
 use std::ptr::NonNull;
@@ -34,13 +34,14 @@ pub(super) struct Shared {
     pub(super) settings: Cell<Settings>,
     /// The host of the current run. The pointer dangles between runs.
     pub(super) host: Cell<Option<NonNull<dyn Host>>>,
-    /// The cost of one pass over the longest bytecode of this run: the script's own, or code that
-    /// it has loaded.
+    /// The cost in steps of scanning bytecode once, as Lua does to find a variable's name for an error message. It is
+    /// the maximum over the script itself and all code that the script has compiled with `load` or `loadstring`.
     pub(super) code_scan_steps: Cell<usize>,
     /// Whether this run may have called a `__concat` metamethod.
     ///
-    /// Lua then creates strings that no [`FollowUp`] sees, and that may still need rehashing
-    /// (`strings.rs`). So all values of a frame are checked before they are used.
+    /// Normally the hook schedules a [`FollowUp`] that rehashes the result of a concatenation (see `strings.rs`). With
+    /// `__concat`, Lua creates strings that the hook does not see, and that may still need rehashing. Once this flag is
+    /// set, all values of the current frame are therefore checked before each instruction and each library call.
     pub(super) has_hidden_strings: Cell<bool>,
     /// The position of the slot that the last access to a large table has found.
     pub(super) last_position: Cell<usize>,
@@ -51,11 +52,12 @@ pub(super) struct Shared {
     pub(super) newindex_name: Cell<Value>,
 }
 
-/// Work on an instruction's result. The hook runs before instructions only, so it does this work
-/// when it is called for the next instruction.
+/// Work that must be done on an instruction's result. Lua calls the hook only before an instruction, never after it. So
+/// the hook records the work here, and performs it when it is called for the next instruction.
 #[derive(Clone, Copy)]
 pub(super) enum FollowUp {
-    /// Finish the interning of the new string in this register.
+    /// Call `Shared::intern` for the new string in this register, which charges for the string and rehashes it if it is
+    /// long.
     Intern(usize),
     /// Overwrite this register with this number.
     SetNumber(usize, f64),

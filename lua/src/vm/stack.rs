@@ -1,4 +1,5 @@
-//! Safe, metered access to the Lua stack of one call of a library function.
+//! A safe interface to the Lua stack during one call of a library function. Its methods also charge their work against
+//! the script's step limit.
 //!
 //! Lua raises an error with `longjmp`, which must not skip a Rust function that owns memory. So
 //! each method first checks every condition on which Lua would raise an error, and returns a
@@ -103,8 +104,8 @@ impl<'a> Stack<'a> {
         Ok(self.shared.hold(bytes)?)
     }
 
-    /// Collects garbage if that is due, or needed for `bytes` more in Lua's heap. Fails if they do
-    /// not fit.
+    /// Ensures that Lua's heap has space for `bytes` more. Collects garbage if a collection is due, or if the bytes do
+    /// not fit. Fails if they still do not fit afterwards.
     pub(crate) fn make_room(&self, bytes: usize) -> Result {
         // SAFETY: this is the running thread, and each borrowed string is on its stack.
         unsafe { self.shared.make_room(self.state, bytes) }.map_err(Fault::from)
@@ -135,7 +136,8 @@ impl<'a> Stack<'a> {
         result
     }
 
-    /// Asks the host for higher limits, before the run is charged `steps_due`.
+    /// Asks the host whether the run's limits can be raised, and applies the result. `steps_due` is a cost that is
+    /// about to be charged, and is reported to the host as already taken.
     pub(crate) fn refresh_limits(&self, steps_due: u64) {
         let steps_taken = self.meter().steps_taken().saturating_add(steps_due);
         if let Some(limits) = self.with_host(|host| host.limits(steps_taken)) {
@@ -277,8 +279,8 @@ impl<'a> Stack<'a> {
         if self.item(at) == Item::Nil { Ok(default) } else { self.integer(at) }
     }
 
-    /// Finishes and charges the interning of the value at `at`, if it is a string that Lua has just
-    /// made.
+    /// Must be called when Lua has just created the value at `at`. If it is a string, this charges for Lua's lookup in
+    /// its string table, and rehashes the string if it is long (see `strings.rs`).
     pub(super) fn intern(&self, at: i32) -> Result {
         // SAFETY: the slot is within the frame, and nothing has borrowed the new string.
         self.spend(unsafe { self.shared.intern(self.state, self.slot(at)) })
@@ -295,7 +297,7 @@ impl<'a> Stack<'a> {
     /// Pushes `item`. [`Item::Table`] pushes a new, empty table.
     pub(crate) fn push(&self, item: Item<'_>) -> Result {
         self.reserve(1)?;
-        // SAFETY: the stack has room. So has the heap, because the run is still within its limits.
+        // SAFETY: the stack has room. The heap has room too, because the run is still within its limits.
         unsafe {
             match item {
                 Item::Nil => ffi::lua_pushnil(self.state),

@@ -5,14 +5,15 @@
 //! bytes. Strings that differ only in an id can then share a bucket, so that each new one is
 //! compared with all the others. Redis patches its Lua to hash every byte.
 //!
-//! This crate instead *rehashes* each long string after Lua has created it, and before a script can
-//! use it: the string moves to the bucket for a hash of all its bytes. Lua does not search that
-//! bucket, so it creates a duplicate when the same string occurs again. Rehashing detects the
-//! duplicate, and replaces it with the existing string, so equal strings still have the same
-//! address.
+//! Instead of patching Lua, this crate *rehashes* each long string after Lua has created it, and before a script can
+//! use it. Rehashing computes a hash of all bytes, and moves the string to the bucket for that hash.
 //!
-//! **A long string must be rehashed before it becomes a table key,** because tables find their keys
-//! by the same hash.
+//! When the same string is created again, Lua looks in the original bucket, does not find it, and creates a duplicate.
+//! Rehashing the duplicate finds the existing string, and substitutes that. Equal strings therefore still have the same
+//! address, as Lua requires.
+//!
+//! **A long string must be rehashed before it becomes a table key,** because tables locate their keys by the hash that
+//! is stored in the string.
 
 use std::{iter, slice};
 
@@ -21,8 +22,8 @@ use super::meter::{BYTES_COPIED_PER_STEP, LONG_STRING_BYTES};
 use super::objects::{GlobalState, LuaString, SLOTS_SCANNED_PER_STEP, State, Value};
 use super::shared::Shared;
 
-/// Strings up to this length get the hash that Redis gives them, so that `pairs` visits such keys
-/// in the same order. Longer ones get a hash that is ten times as fast.
+/// Strings up to this length are hashed with the same function as in Redis, so that `pairs` visits such keys in the
+/// same order as there. Longer strings are hashed with CRC-32, which is ten times as fast.
 const REDIS_HASH_BYTES_MAX: usize = 256;
 
 // The costs of the two hash functions.
@@ -41,7 +42,9 @@ impl Value {
 }
 
 impl Shared {
-    /// Finishes the interning of the value in `slot`, if that is a string, and returns the cost.
+    /// Completes the interning of a string that Lua has just put into `slot`: rehashes the string if it is long.
+    /// Returns the cost in steps, which includes Lua's own lookup in the string table. Does nothing if the value is not
+    /// a string.
     ///
     /// # Safety
     ///
@@ -59,7 +62,8 @@ impl Shared {
 
             let steps = strings.search_steps(string);
             if self.rules.hashes_all_bytes && (*slot).awaits_rehash() {
-                // The string is new, so Lua has not compared it with itself.
+                // `search_steps` includes a comparison of the string with itself. Lua did not make that comparison,
+                // because the string was not in the bucket yet.
                 let saved_steps = string.len / BYTES_COPIED_PER_STEP;
                 return steps - saved_steps + strings.rehash(&mut *slot);
             }
@@ -156,8 +160,8 @@ impl GlobalState {
     ///
     /// # Safety
     ///
-    /// The string is a key of no live table. No collection is under way, so that each string in a
-    /// bucket may be used.
+    /// The string must not be a key of any live table. No garbage collection may be in progress, so that every string
+    /// in a bucket is safe to use.
     unsafe fn rehash(&self, slot: &mut Value) -> usize {
         let string = slot.pointer::<LuaString>().cast_mut();
         // SAFETY: the string is in the bucket for its hash, and all strings of a bucket are live.
@@ -177,8 +181,8 @@ impl GlobalState {
 
             if let Some(original) = original {
                 *slot = Value::from_string(original);
-                // The duplicate is garbage, but must stay in the table until it is collected.
-                // Hashing its address spreads such duplicates over the buckets.
+                // The duplicate is garbage now, but must stay in the string table until it is collected. Give it a hash
+                // of its address, so that many duplicates of one string do not pile up in one bucket.
                 hash = crc32fast::hash(&(string.addr() as u32).to_le_bytes());
             } else {
                 (*string).marked |= REHASHED;

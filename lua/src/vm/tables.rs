@@ -1,8 +1,8 @@
 //! The table operations of a [`Stack`].
 //!
-//! All of them are raw: they ignore metamethods, so no Lua code runs. A parameter `table` is the
-//! stack index of the table before the method pushes or pops anything. If the value there is not a
-//! table, the method fails with a bad argument.
+//! All of them are raw: they ignore metamethods, so no Lua code runs. The parameter `table` is always the stack index
+//! that the table has when the method is called, before it pushes or pops anything. If the value at that index is not a
+//! table, the method fails with a "bad argument" error.
 
 use std::ops::RangeInclusive;
 use std::slice;
@@ -81,8 +81,8 @@ impl Stack<'_> {
         self.push_field(table, Item::Number(index as f64))
     }
 
-    /// Pops a value and the key below it, and stores them in the table. This works on a read-only
-    /// table too, so call [`check_writable`](Self::check_writable) on a table from a script.
+    /// Pops a value and the key below it, and stores them in the table. This method does not check whether the table is
+    /// read-only. If the table came from a script, call [`check_writable`](Self::check_writable) first.
     pub(crate) fn set(&mut self, table: i32) -> Result {
         // SAFETY: the slot is within the frame, and `&mut self` proves that nothing is borrowed.
         let rehash_steps = unsafe { self.shared.rehash(self.state, self.slot(-2)) };
@@ -121,8 +121,11 @@ impl Stack<'_> {
         self.set_field(table, Item::Number(index as f64))
     }
 
-    /// The elements at `indexes`, if all of them lie in the table's array part. The caller may
-    /// reorder them, which the garbage collector need not know.
+    /// The elements at `indexes` as a mutable slice. Returns `None` unless all of them lie in the table's array part,
+    /// and the dialect allows editing that part directly.
+    ///
+    /// The caller may reorder the elements. That needs no write barrier for the garbage collector, because the table
+    /// still refers to the same values.
     fn elements(&mut self, table: i32, indexes: RangeInclusive<i64>) -> Option<&mut [Value]> {
         let (array, len) = self.with_table(table, |it| (it.array, it.array().len())).ok()?;
         if len == 0 || !self.rules().edits_arrays_in_place {
@@ -150,7 +153,7 @@ impl Stack<'_> {
             Toward::Start => elements.rotate_left(1),
             Toward::End => elements.rotate_right(1),
         }
-        // The error can be ignored here: the meter remembers it, and fails the next charge.
+        // The error can be ignored here. The `Meter` remembers an exceeded limit, so the next charge fails too.
         let _ = meter.spend(elements.len() / ELEMENTS_MOVED_PER_STEP);
         true
     }
@@ -165,7 +168,8 @@ impl Stack<'_> {
         let rounds = elements.len().max(1).ilog2() as usize + 1;
         meter.spend(elements.len() / SLOTS_SCANNED_PER_STEP)?;
 
-        // Equal elements are the same value, so the result does not depend on the algorithm.
+        // Elements that compare equal are indistinguishable, so an unstable sort gives the same result as Lua's own
+        // algorithm.
         if elements.iter().all(|value| value.number().is_some_and(|number| !number.is_nan())) {
             meter.spend(rounds * elements.len() / 2)?;
             let number = |value: &Value| value.number().unwrap_or_default();

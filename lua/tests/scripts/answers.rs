@@ -2,7 +2,7 @@
 
 use crate::{answer, compile, run_for};
 
-/// In both files, each line with a script is followed by a line with the reply of Redis 7.2.11.
+/// `answers.txt` and `corners.txt` consist of pairs of lines: a script, and the reply that Redis 7.2.11 gives for it.
 #[test]
 fn scripts_answer_as_in_redis() {
     let lines: Vec<_> =

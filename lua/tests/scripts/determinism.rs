@@ -6,8 +6,9 @@ use oarlock_lua::{Dialect, STEPS_MAX, Script, ScriptInput, sha1_hex};
 
 use crate::{CountingHost, answer, run, run_for, run_in, show};
 
-/// A script that returns everything by which two Lua states could differ: addresses, key order,
-/// collected garbage, the clock, random numbers and settings. Its exact text is pinned below.
+/// A script whose reply exposes everything that could differ between two Lua states: addresses, key order, collected
+/// garbage, the clock, random numbers and settings. Do not edit it, because the expected hashes below depend on its
+/// exact text.
 const PROBE: &str = "
     local seen, by_object, weak = {}, {}, setmetatable({}, {__mode = 'k'})
     for i = 1, 3000 do
@@ -40,7 +41,8 @@ fn earlier_scripts_do_not_affect_a_run() {
     assert_eq!(used.join().unwrap(), new);
 }
 
-/// A hash of the reply of [`PROBE`], and the steps that it and the scripts in `answers` take.
+/// Returns a hash of the reply of [`PROBE`], and the total steps that it and all scripts in `answers` take in this
+/// `dialect`.
 fn fingerprint(dialect: Dialect, answers: &str) -> (String, u64) {
     let run = |source| run_in(dialect, STEPS_MAX, source).0;
     let probe = run(PROBE);
@@ -50,7 +52,8 @@ fn fingerprint(dialect: Dialect, answers: &str) -> (String, u64) {
     (sha1_hex(show(&probe.reply.unwrap()).as_bytes())[..16].to_owned(), steps)
 }
 
-/// If this test fails, this build and a release can get different results from one log.
+/// If this test fails, this build is incompatible with a release: the two can get different results from the same Raft
+/// log.
 #[test]
 fn addresses_and_costs_are_the_same_in_every_build() {
     let answers = include_str!("answers.txt");

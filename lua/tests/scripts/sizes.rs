@@ -24,7 +24,7 @@ fn a_table_that_would_outgrow_the_memory_is_not_resized() {
     assert_eq!(run(source).reply, Err(Exceeded::Memory));
 }
 
-/// A job of 1 KB, whose id Lua's own hash does not look at.
+/// A job of about 1 KB. Its id is at a position that Lua's own string hash skips, so all jobs would have the same hash.
 fn job(id: usize) -> String {
     format!("{{id: {}, body: {}}}", 100_000 + id, "x".repeat(1000))
 }
@@ -76,9 +76,12 @@ fn a_cached_script_pays_little_for_its_length() {
     assert!(steps(true) < script.steps() / 8, "{} of {}", steps(true), script.steps());
 }
 
-/// The collection comes between a call with open results and the call that takes them, when only
-/// the lowest registers of the function are in use. If it cut the stack there, the results of
-/// `fill` would overwrite the strings.
+/// The script triggers a garbage collection between two nested calls: after the inner call has returned a variable
+/// number of results, and before the outer call takes them. At that moment, only the function's lowest registers are in
+/// use.
+///
+/// If the collection shrank the stack to those registers, the function would later write beyond the stack's end, and
+/// corrupt the strings that `fill` has created.
 #[test]
 fn garbage_collection_does_not_shrink_the_stack_below_the_registers_of_a_function() {
     let names: Vec<String> = (0..190).map(|number| format!("v{number}")).collect();

@@ -1,9 +1,10 @@
-//! The allocator. It uses boundary tags, and segregated free lists: one for each range of sizes.
+//! The allocator for Lua's heap. Each block begins with a *boundary tag*, which holds its own size and the size of the
+//! block below it. Free blocks are kept in segregated free lists, one for each range of sizes.
 //!
-//! An allocation takes a free block that is large enough and splits off the excess, or else raises
-//! the top of the heap. A freed block is merged with its free neighbours, or lowers the top. So no
-//! two free blocks are adjacent, and the last block is always in use. Each operation takes constant
-//! time.
+//! An allocation takes a free block that is large enough, and splits off the excess. If there is no such block, it
+//! extends the heap at its upper end, the *top*. A freed block is merged with its free neighbours. If it is the last
+//! block, the top is lowered instead. So no two free blocks are adjacent, and the last block is always in use. Each
+//! operation takes constant time.
 
 use std::{iter, ptr};
 
@@ -13,12 +14,13 @@ use super::sanitizer;
 /// The bytes of a [`Block`] that precede its content. All sizes are multiples of this, too.
 const TAG_BYTES: usize = 8;
 
-/// Blocks below this size have one list for each size. Larger ones have four for each doubling.
+/// Below this size, each block size has its own free list. Above it, the sizes between two powers of two are divided
+/// among four lists.
 const SMALL_BYTES: usize = 256;
 const LISTS: usize = u128::BITS as usize;
 
-/// An allocation examines at most this many blocks in the list for its size, which may also contain
-/// blocks that are too small. Then it uses a list of larger blocks.
+/// A free list covers a range of sizes, so it may contain blocks that are too small for a request. An allocation
+/// examines at most this many blocks in the list for its size. If none fits, it uses a list of larger blocks.
 const CANDIDATES_MAX: usize = 4;
 
 /// The bit of [`Block::size`] that marks a free block.
@@ -29,7 +31,8 @@ const FREE: u32 = 1;
 pub(super) struct Header {
     bounds: Bounds,
     usage: Usage,
-    /// The size of the block that ends at the top, or 0 if that block is sealed.
+    /// The size of the last block of the heap. It is 0 if that block is *sealed*: it belongs to Lua's read-only
+    /// libraries, and is never freed or merged.
     last_size: u32,
     /// Has a bit for each list that is not empty.
     filled_lists: u128,
@@ -49,7 +52,8 @@ pub(in crate::vm) struct Usage {
 #[repr(C)]
 struct Block {
     size: u32,
-    /// The size of the block below this one, or 0 if there is none that could be free.
+    /// The size of the block directly below this one. It is 0 if there is no such block, or if that block is sealed and
+    /// so can never be merged.
     size_below: u32,
     /// The offsets of the neighbours in the list of a free block, or 0.
     next: u32,
@@ -71,20 +75,22 @@ fn list_of(size: usize) -> usize {
     SMALL_BYTES / TAG_BYTES + 4 * doublings + quarter
 }
 
-/// The allocator of a mapping that begins with a [`Header`]. Its methods name a block by its
-/// offset, and the private ones must be given only offsets of blocks.
+/// The allocator for a mapping that begins with a [`Header`]. Its methods identify a block by its offset in the
+/// mapping. The private methods do not validate offsets, so callers must pass only offsets at which a block begins.
 #[derive(Clone, Copy)]
 pub(in crate::vm) struct Blocks<'a>(pub(super) &'a Mapping);
 
 impl Blocks<'_> {
-    /// The header. Each reference is dropped before the next one is taken.
+    /// The allocator's state. To avoid aliasing, a caller must drop the returned reference before it calls this method
+    /// again.
     #[expect(clippy::mut_from_ref, reason = "the state lies in the mapping")]
     fn header(&self) -> &mut Header {
         // SAFETY: the header is mapped, and only this thread uses it.
         unsafe { &mut *self.0.at(0) }
     }
 
-    /// The start of a block. Each reference is dropped before the next one to that block is taken.
+    /// The tag of the block at the offset `at`. To avoid aliasing, a caller must drop the returned reference before it
+    /// asks for the same block again.
     #[expect(clippy::mut_from_ref, reason = "the state lies in the mapping")]
     fn block(&self, at: usize) -> &mut Block {
         sanitizer::allow(self.0.at(at), size_of::<Block>());
@@ -123,7 +129,7 @@ impl Blocks<'_> {
         header.lists = [0; _];
     }
 
-    /// [`Heap::resize`](super::Heap::resize), with the same conditions.
+    /// Implements [`Heap::resize`](super::Heap::resize), and has the same safety requirements.
     #[inline]
     pub(super) unsafe fn resize(self, old: *mut u8, old_len: usize, len: usize) -> *mut u8 {
         let old_block = (old.addr() as u32 as usize).checked_sub(TAG_BYTES);
@@ -166,7 +172,8 @@ impl Blocks<'_> {
         Some(at)
     }
 
-    /// Gives a block in use the new `size` if the space above it allows that.
+    /// Tries to resize the allocated block at `at` to `size` without moving it. Returns whether it did. Growing needs
+    /// free space directly above the block.
     fn resize_in_place(self, at: usize, size: usize) -> bool {
         let old_size = self.size(at);
         let end = at + old_size;

@@ -1,8 +1,10 @@
-//! The memory of a heap: an anonymous mapping that grows with the script and shrinks after it.
+//! The memory behind a Lua heap: an anonymous mapping that grows while a script runs, and shrinks again when the script
+//! ends.
 //!
-//! No address space is reserved in advance, because `ulimit -v` and `ulimit -d` count mapped bytes
-//! even if they are unused. Instead, heaps are placed 4 GiB apart, far below the addresses that the
-//! system chooses by itself, so the addresses after the end of each heap stay free.
+//! The mapping must be able to grow in place. Address space is not reserved for that in advance, because `ulimit -v`
+//! and `ulimit -d` count mapped bytes even if they are unused. Instead, heaps are placed 4 GiB apart, far below the
+//! addresses that the operating system chooses for other mappings. The addresses after the end of each heap therefore
+//! stay free.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -17,15 +19,16 @@ use crate::vm::meter::MEMORY_BYTES_MAX;
 /// A mapping grows by multiples of this size, and keeps this size between runs.
 const UNIT_BYTES: usize = 1 << 20;
 
-/// A run is *large* if it needs more than this, and more than half of the memory that its thread
-/// may use without a permit. The other half is left for the script's commands.
+/// A run of a script that needs at most this much memory never waits for the *large-work permit*
+/// (`sync/src/large_work.rs`). Only one thread of the process can hold that permit, so the process needs memory for
+/// only one large run at a time.
 ///
-/// A large run waits for the process's permit for large work (`sync/src/large_work.rs`), so that a
-/// process with many threads needs memory for only one such run at a time.
+/// A run needs the permit if it exceeds both this size and half of the memory that its thread may use without the
+/// permit. The other half is left for the commands that the script calls.
 const SMALL_RUN_BYTES_MAX: usize = 4 << 20;
 
-/// A heap tries to begin at these multiples of 2^32: from 64 GiB to the end of a 47-bit address
-/// space.
+/// The candidates for a heap's start address, in units of 2^32 bytes. They range from 64 GiB to the end of a 47-bit
+/// address space.
 const START_MULTIPLES: Range<usize> = 16..1 << 15;
 
 /// The maximum size of a heap under the default memory limit.
@@ -48,8 +51,8 @@ pub(super) const fn mapped_bytes_max(memory_bytes_max: usize) -> usize {
 pub(super) struct Bounds {
     /// All blocks lie below this offset.
     pub(super) top: usize,
-    /// The libraries lie below this offset, and are read-only for scripts. Their blocks are never
-    /// reused.
+    /// The blocks below this offset are *sealed*. They hold Lua's libraries, which scripts may not change, and they are
+    /// never reused.
     pub(super) sealed: usize,
 }
 
@@ -87,8 +90,8 @@ pub(crate) fn check_available(bytes: usize) -> io::Result<()> {
     }
 }
 
-/// Aborts the process, as any other failed allocation does. If only the script failed, this node's
-/// result would differ from that of the other nodes.
+/// Aborts the process because the operating system has refused memory, as any other failed allocation in Rust does.
+/// Failing only the script is not an option: it may succeed on the other nodes, and the replicas would diverge.
 fn stop(bytes: usize, cause: &io::Error) -> ! {
     eprintln!(
         "error: the system refused {} MiB of memory for a script: {cause}. The process stops, \
@@ -137,7 +140,8 @@ impl Mapping {
         }
     }
 
-    /// Waits for the permit for large work if needing `bytes` makes this run a large one.
+    /// Called when the run needs `bytes` of memory in total. If that makes it a large run (see `SMALL_RUN_BYTES_MAX`),
+    /// waits for the process-wide large-work permit, and keeps it until the run ends.
     #[inline]
     pub(super) fn admit(&self, bytes: usize) {
         if bytes > SMALL_RUN_BYTES_MAX && bytes > large_work::free_bytes().unwrap_or(0) / 2 {

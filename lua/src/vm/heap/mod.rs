@@ -1,9 +1,11 @@
 //! The heap that holds a whole Lua state, and images (byte-for-byte copies) of that heap.
 //!
-//! Lua hashes a table or a function by the lower 32 bits of its address. The heap begins at a
-//! multiple of 2^32, so these bits are the object's offset in the heap, and are the same in every
-//! process. Scripts can observe the offsets, which rules out a third-party allocator: its next
-//! version might place objects differently.
+//! Lua hashes a table or a function by the lower 32 bits of its address. The heap begins at a multiple of 2^32, so
+//! these bits are the object's offset in the heap, and are the same in every process.
+//!
+//! Scripts can observe the offsets, for example through the iteration order of a table. This crate therefore has its
+//! own allocator: the next version of a third-party allocator might place objects differently, and so change the
+//! results of scripts.
 //!
 //! `mapping.rs` gets the memory from the system, and `blocks.rs` is the allocator.
 //! `size_classes.rs` is the allocator of [`Dialect::One`](crate::Dialect::One).
@@ -70,7 +72,8 @@ impl Heap {
         (self.memory == Memory::Blocks).then_some(Blocks(&self.mapping))
     }
 
-    /// Waits for the permit for large work if a need of `bytes` makes the run a large one.
+    /// Called when the run needs `bytes` of memory in total. If that is a large amount, waits for the process-wide
+    /// large-work permit, which lets only one thread at a time use much memory.
     pub(super) fn admit(&self, bytes: usize) {
         self.mapping.admit(bytes);
     }
@@ -143,8 +146,8 @@ impl Heap {
         unsafe { ptr::copy_nonoverlapping(image.bytes.as_ptr(), self.mapping.at(0), image.len()) };
     }
 
-    /// Returns the memory that the heap has grown by to the system, and releases the permit for
-    /// large work.
+    /// Ends a run. Shrinks the mapping to its initial size, and releases the process-wide large-work permit if the run
+    /// has acquired it.
     ///
     /// # Safety
     ///

@@ -3,8 +3,8 @@
 //! The sanitizer only tracks blocks from `malloc`, and would otherwise treat a heap as one large
 //! object. Without the sanitizer, these functions do nothing.
 
-/// The number of bytes on each side of a block's content that are never part of another block's
-/// content.
+/// The size of the poisoned zone on each side of a block's content. The content of two blocks is always at least this
+/// far apart.
 const MARGIN_BYTES: usize = 8;
 
 #[cfg(address_sanitizer)]

@@ -42,7 +42,7 @@ pub(super) fn forget_free(mapping: &Mapping) {
     unsafe { (*mapping.at::<Header>(0)).free = [0; _] };
 }
 
-/// [`Heap::resize`](super::Heap::resize), with the same conditions.
+/// Implements [`Heap::resize`](super::Heap::resize), and has the same safety requirements.
 pub(super) unsafe fn resize(
     mapping: &Mapping,
     old: *mut u8,
