@@ -19,9 +19,9 @@ pub trait Served: StateMachine<Command: Clone + Sync, Output: Wire> {
 
     /// The bootstrap command, which records the arguments that this machine was created with.
     ///
-    /// As the first entry of a log, the command gives every replica those arguments; later it has
-    /// no effect. So the state depends on the log alone, even if replicas are started with
-    /// different arguments.
+    /// If this command is the first entry of a log, every replica adopts those arguments when it applies the command.
+    /// Anywhere else in the log, the command has no effect. So the state depends on the log alone, even if replicas are
+    /// started with different arguments.
     fn founding(&self) -> Self::Command;
 
     /// Whether `command` changes nothing, and so needs no log entry.
@@ -49,7 +49,8 @@ impl<T: Wire> Wire for Reply<T> {
 /// The RPC service of one replica of the state machine `M`.
 pub(crate) struct Handler<M: Served> {
     pub(crate) replicated: Replicated<M>,
-    /// Submitted ahead of each command, until this handler has seen a command applied.
+    /// The command from `Served::founding`, which must be the first in the log. The handler cannot tell whether it is
+    /// there yet, so it submits this ahead of every command until it has seen a command applied.
     bootstrap: M::Command,
     is_bootstrapped: Arc<AtomicBool>,
     /// Notified when a command from this handler has been applied, unless the channel is full.

@@ -4,19 +4,20 @@
 //! A group remembers the highest number that it has executed for each client, with the answer, and
 //! executes only requests with higher numbers.
 //!
-//! **Moves.** Every move carries the request numbers of *all* clients, but only the answers that
-//! concern the moving slots. All numbers are needed because a client may have gone on to another
-//! slot while a delayed duplicate of its earlier request is still on the way to the new owner.
+//! **Slot migrations.** A migration copies the latest request numbers of *all* clients to the new owner, but only the
+//! cached answers of requests on the migrating slots. All numbers are needed because a session records only the
+//! client's latest request, which may be on another slot. A delayed duplicate of an earlier request on a migrating slot
+//! could still reach the new owner, and must be rejected there.
 //!
-//! **Eviction.** A full table evicts the session with the lowest request number. That number
-//! becomes the table's *horizon*, and new requests up to the horizon are refused. A move carries
-//! the horizon, too. So for every executed request, the owner of its slot has either a session or
-//! a horizon that is at least as high.
+//! **Eviction.** A full table evicts the session with the lowest request number. That number becomes the table's
+//! *horizon*. A new request whose number is not above the horizon is refused, because it could be a duplicate from an
+//! evicted session. A migration copies the horizon, too. So for every executed request, the owner of its slot has
+//! either the client's session or a horizon that is at least the request's number.
 //!
-//! **Request numbers** are the client's time in microseconds, so that the lowest number is the
-//! oldest in every group. (The sessions of `oarlock-kvserver` measure age by log index, which means
-//! nothing in another group's log.) Safety does not depend on clocks: a client whose clock is
-//! behind learns the horizon from the refusal, and continues above it.
+//! **Request numbers** are the client's wall-clock time in microseconds, so that the lowest number identifies the
+//! oldest session in every group. (The sessions of `oarlock-kvserver` measure age by log index, which means nothing in
+//! another group's log.) Safety does not depend on clocks. If a client's clock is behind, its request is refused. The
+//! refusal contains the horizon, and the client continues with numbers above it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +36,8 @@ pub(crate) const SESSIONS_MAX: usize = 10_000;
 const TOTAL_ANSWER_BYTES_MAX: usize = 16 << 20;
 /// A longer answer is not remembered.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// How far above the horizon a refused client continues its numbering. The margin is needed because the horizon keeps
+/// The amount by which a client's next request number exceeds the horizon, after the client was refused as too old. The
+/// *horizon* is the highest request number that the server has evicted. The margin is needed because the horizon keeps
 /// rising while the next attempt is in transit.
 const HORIZON_MARGIN_MICROS: u64 = 1_000_000;
 
@@ -50,7 +52,8 @@ pub struct RequestId {
 /// Why the session table rejects a request id. It will reject every retry with that id, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The number is not above the horizon, so the table cannot tell whether it is a duplicate.
+    /// The request's number is not above `horizon`, the highest number that the table has evicted. So the table cannot
+    /// tell whether the request is a duplicate.
     TooOld { horizon: u64 },
     /// This request, or a later one of its client, was executed, and the answer is not remembered.
     Forgotten,
@@ -96,7 +99,8 @@ impl Numbering {
 struct Session {
     id: RequestId,
     slot: u16,
-    /// The encoded answer; `None` if it was too long, or has stayed at another group.
+    /// The encoded answer. It is `None` if the answer was too long to cache, or if the session was copied from another
+    /// group without its answer, because `slot` was not among the migrating slots.
     answer: Option<Bytes>,
 }
 
@@ -127,9 +131,11 @@ pub(crate) struct Sessions {
     by_client: BTreeMap<u64, Session>,
     /// The order of eviction.
     by_age: BTreeSet<RequestId>,
-    /// The order in which the sessions last changed, and in which a move exports them.
+    /// The clients, in the order in which their sessions last changed. A slot migration exports the sessions in this
+    /// order.
     dirty_clients: DirtyKeys<u64>,
-    /// The highest request number that was evicted, here or at a group that sent slots here.
+    /// The highest request number that was evicted from this table, or from the table of a group whose slots have
+    /// migrated to this group.
     horizon: u64,
     /// The total length of the remembered answers.
     answer_bytes: usize,
@@ -153,8 +159,9 @@ impl Sessions {
         self.try_once(id, slot, execute, |_| false)
     }
 
-    /// Like [`execute_once`](Self::execute_once), but an answer for which `is_postponed` returns true is not recorded,
-    /// so a retry executes the request.
+    /// Like [`execute_once`](Self::execute_once), for a request that `execute` may decline to run for now. If
+    /// `is_postponed` returns true for the answer, nothing is recorded, so a retry with the same id executes the
+    /// request.
     pub(crate) fn try_once<A: Wire>(
         &mut self,
         id: RequestId,
@@ -185,11 +192,13 @@ impl Sessions {
         Ok(answer)
     }
 
-    /// Exports the sessions that changed after `stamp`, for a move of `slots`, and advances
-    /// `stamp` past them. Also returns whether the page holds all of those sessions.
+    /// Exports sessions for a migration of `slots`. `stamp` is the sequence number of the last session change that was
+    /// exported before. This exports the sessions that changed later, and advances `stamp` past them. Also returns
+    /// whether all of them fit into the page.
     ///
-    /// Only answers count towards `bytes_max`. Clients of other slots keep changing their sessions during a move, and
-    /// those sessions must not prevent the move from finishing.
+    /// Only cached answers count towards `bytes_max`, and only sessions on `slots` are exported with their answers.
+    /// Clients of other slots keep changing their sessions during a migration. If those sessions filled the pages, the
+    /// migration might never finish.
     pub(crate) fn export(
         &self,
         slots: &Slots,
@@ -214,7 +223,8 @@ impl Sessions {
         (page, true)
     }
 
-    /// Imports the sessions and the horizon of another group, where they are ahead of this table.
+    /// Merges sessions from another group into this table. A session is imported only if it is newer than this table's
+    /// session for the same client. The horizon becomes the higher of the two groups' horizons.
     pub(crate) fn import(&mut self, page: SessionPage) {
         if !mistake!(LeavesHorizon) {
             self.horizon = self.horizon.max(page.horizon);

@@ -1,5 +1,5 @@
-//! Ranges and sets of slots. Groups deal only in slots; only configurations divide them into
-//! shards.
+//! Ranges and sets of hash slots. The Raft groups track ownership by slot. A *shard*, which is a fixed range of slots,
+//! exists only in the controller's configurations.
 
 use std::ops::Range;
 
@@ -41,7 +41,8 @@ impl SlotSet {
         let first = self.0.partition_point(|&boundary| boundary < slots.start);
         let end = self.0.partition_point(|&boundary| boundary <= slots.end);
 
-        // Each end of the range becomes a boundary if the neighbouring slot differs from the range.
+        // Each end of the range becomes a boundary if the slot just outside that end differs from the range in whether
+        // it is in the set.
         let is_member_below = first % 2 == 1;
         let is_member_above = end % 2 == 1;
         let lower = (is_member_below != is_member).then_some(slots.start);

@@ -1,8 +1,8 @@
 //! Everything that a node with several groups does differently while its cluster is at feature level 1.
 //!
 //! At level 1 the controller does not store which nodes should host which replicas, so the planner, which makes that
-//! decision, does not run. Instead every group has a replica on every node, and copies each membership change of group
-//! 1. After the level is raised, a group keeps doing so until the planner has taken control of it.
+//! decision, does not run. Instead, every group has a replica on every node, and copies each membership change of
+//! group 1. After the level is raised, a group keeps doing so until the planner has taken control of it.
 
 use oarlock_kvserver::Level;
 
@@ -87,8 +87,8 @@ impl LocalGroups {
         groups.filter(|group| self.leader(*group).is_none()).map(Wait::Leader).collect()
     }
 
-    /// Whether this node is at feature level 1, and has the same assignment of slots to groups as the leader of group
-    /// 1. Blocks while it asks that leader.
+    /// Whether this node is at feature level 1, and has the same assignment of slots to groups as the leader of
+    /// group 1. Blocks while it asks that leader.
     ///
     /// A node normally uses Raft's read index to find out whether it has caught up, but a leader of Oarlock's first
     /// release does not provide one. An equal slot assignment has to serve as the evidence instead.

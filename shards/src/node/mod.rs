@@ -19,13 +19,14 @@
 //!
 //! The list below names each use of local state, and why that use is safe. Add any new use to it.
 //!
-//! - **The feature level, to choose a request's metadata.** A request that omits metadata names the level that it
-//!   assumes. A leader at a higher level replies with that level, and the node sends the request again
-//!   (`kvserver/src/service/messages.rs`).
-//! - **The feature level, to reject a command.** The node rejects it only while the members' latest reports also show a
-//!   lower level.
-//! - **The ACL, for commands on data.** The store checks the request's callers again if its ACL is newer. A node that
-//!   is out of step names no ACL version, so the store always checks its requests.
+//! - **The feature level, to choose a request's metadata.** Some metadata exists only from a certain level on. A
+//!   request that omits it states which level the node assumed. If the leader is at a higher level, it replies with its
+//!   own level, and the node sends the request again (`kvserver/src/service/messages.rs`).
+//! - **The feature level, to reject a command.** The node rejects a command that needs a higher level only if the
+//!   members' latest reports also show that the cluster is below that level.
+//! - **The ACL, for commands that read or write keys.** A request states the version of the ACL against which the node
+//!   has checked it. If the store that executes the request has a newer ACL, it checks the permissions again. A node
+//!   that is out of step states no version, so its requests are always checked again.
 //! - **The ACL, for passwords, subscriptions and administrative tools.** The node first reads the ACL from a leader, or
 //!   catches up. If no leader replies, a tool's permissions are checked against the node's own copy.
 //! - **The ACL, for commands about the node itself.** The node uses its copy only while it is in step. Otherwise it
@@ -34,8 +35,9 @@
 //!   held until the node has that version. After two seconds the subscribers are disconnected. Blocked clients are
 //!   still woken meanwhile.
 //! - **The other settings.** The node uses them for nothing that changes data. The store executes each command with its
-//!   own settings, and a pop's receipt tells the node what confirms its lease. A change of settings is acknowledged
-//!   once all groups have it, and the list of those groups comes from group 1, not from the node (`settings`).
+//!   own settings, and the result of a pop tells the node how the lease on the popped element is acknowledged. A change
+//!   of settings is acknowledged once all groups have it, and the list of those groups comes from group 1, not from the
+//!   node (`settings`).
 //! - **The change feed, for blocked clients, subscribers and client-side caches.** The node reads its own replica's
 //!   feed only while that is current, and otherwise reads another replica's. While no replica replies, blocked clients
 //!   poll the leader, and all cached keys are invalidated. A node that receives no entries of group 1 disconnects its

@@ -17,7 +17,7 @@
 //! A call is *late* if it has waited so long in this process that its clients may have disconnected. The group's client
 //! returns a late call unexecuted, and the router postpones its operations. The exception is a flush that some group
 //! has already executed. The router completes that flush at the other groups, because postponing and resending it would
-//! flush the first group twice.
+//! flush some groups twice.
 //!
 //! All keys of a command or a transaction must be in one slot, not merely in one group. Otherwise a command that works
 //! today could fail after the next slot migration. Nodes forward requests and never reply `MOVED`, because they cannot
@@ -28,13 +28,14 @@
 //! Each call to a group has its own deadline in that group's client. In addition, an operation waits:
 //!
 //! - While no group serves its slot, because the slot is being migrated or this process has no client of the group yet.
-//!   The old and the new owner are asked in turn, and the request fails with `CLUSTERDOWN` after 3 s. That time
-//!   restarts after a round that took more than 3 s. A flush does not wait for a migration, and is refused.
+//!   The old and the new owner are asked in turn, and the request fails with `CLUSTERDOWN` after 3 s. That timeout
+//!   restarts after a single round that took more than 3 s, as happens behind a long-running command. A flush does not
+//!   wait for a migration, and is refused.
 //! - For the script of an `EVALSHA` in its request, if the group is not known to have it. The wait ends when the group
 //!   confirms the script, when the script has been copied from another group, or when every group has been asked.
 //! - Behind a broadcast in its request, until all groups have replied to that broadcast.
-//! - For a second pass, if this process did not know that a second group was added. The first group then returns the
-//!   request, and the router routes it.
+//! - For a second attempt, if this process did not know that a second group was added, and sent the request straight to
+//!   group 1. Group 1 returns the request unexecuted, and the router then sends each operation to its owner.
 
 pub(super) mod clerk_service;
 pub(super) mod origin;

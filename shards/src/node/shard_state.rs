@@ -4,10 +4,11 @@
 //!
 //! A move must preserve three things besides keys and values:
 //!
-//! - **Expiry.** A key travels with its remaining time to live. A key that expires before the release
-//!   is sent as deleted, so it cannot come back.
+//! - **Expiry.** A key travels with its remaining time to live. If a key expires while the old group still serves its
+//!   slot, its deletion is sent to the new group, so the key cannot reappear there.
 //! - **Watches.** A transaction fails if the slot of a watched key has moved.
-//! - **Fencing numbers.** The new owner's numbers continue above those of the old owner.
+//! - **Fencing numbers.** These are the increasing tokens that lock holders get. The new owner's numbers continue above
+//!   those of the old owner.
 
 use std::iter;
 use std::sync::Arc;

@@ -21,7 +21,7 @@ pub const REPORT_LIFETIME: Duration = Duration::from_secs(2);
 pub struct NodeReport {
     /// Identifies the node's current process, and so reveals a restart.
     pub process: ProcessId,
-    /// Nodes of one zone may fail together. A node without one is a zone of its own.
+    /// The node's failure zone. Nodes in one zone may fail together. A node without a zone counts as a zone of its own.
     pub zone: Option<String>,
     /// Whether the node can accept a replica: it has not lost its data directory, and has free disk space.
     pub is_fit: bool,
@@ -55,7 +55,8 @@ pub struct ReplicaReport {
 impl ReplicaReport {
     /// Builds the report of the replica `id`, with empty `figures`.
     ///
-    /// `idle_change` is Raft's result for an empty membership change, which shows whether `members` is committed.
+    /// `idle_change` is the result of asking Raft for a membership change that changes nothing. That result shows
+    /// whether `members` is committed.
     pub fn new(
         id: PeerId,
         (term, leader): (Term, Option<PeerId>),
@@ -173,10 +174,11 @@ impl ObservedPlacement {
         leaders.max_by_key(|it| it.term)
     }
 
-    /// The committed members of `group`, provided that its leader's node has applied `replica_set`.
+    /// The committed membership of `group`, as its leader reports it. Returns `None` unless the leader's node has
+    /// applied the version of the desired placement that contains `replica_set`.
     ///
-    /// A leader with an older desired placement could still add a replica that has been dropped, so its membership is
-    /// not final.
+    /// A leader with an older desired placement could still add a replica that `replica_set` no longer contains. So the
+    /// membership that such a leader reports is not final.
     pub fn settled_members(
         &self,
         group: GroupId,

@@ -13,7 +13,8 @@ use crate::config::GroupId;
 pub struct Plan {
     /// The next thing to do.
     pub action: Option<Action>,
-    /// The other reasons why the cluster does not match the desired placement yet.
+    /// The conditions that still keep the cluster from matching the desired placement, and for which the planner has no
+    /// action.
     pub waits: Vec<Wait>,
 }
 
@@ -29,7 +30,8 @@ pub enum Action {
     Release(PeerId),
 }
 
-/// A condition that the planner cannot resolve itself. It ends with time, or through an operator.
+/// A condition that the planner must wait for, because it has no action that resolves it. The condition either clears
+/// by itself, or needs an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Wait {
@@ -52,7 +54,8 @@ pub enum Wait {
 }
 
 impl Plan {
-    /// Whether no replica is being moved. The plan may still be waiting for unreachable or unfit nodes.
+    /// Whether no replica is being moved. This is also true if the plan only waits for nodes that are unreachable, or
+    /// that cannot accept a replica.
     pub fn is_at_rest(&self) -> bool {
         let is_for_node = |wait: &Wait| matches!(wait, Wait::Silent(..) | Wait::Unfit(..));
         self.action.is_none() && self.waits.iter().all(is_for_node)

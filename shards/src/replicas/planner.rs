@@ -1,4 +1,5 @@
-//! The planner compares the desired with the observed placement, and chooses one step.
+//! The planner decides where replicas go. It compares the replicas that each group should have (the *desired*
+//! placement) with those that the nodes report (the *observed* placement), and chooses one step.
 //!
 //! For each group, it tries these rules in order:
 //!
@@ -9,8 +10,9 @@
 //!    every majority would need it.
 //! 4. Drop a replica, if the group has enough without it.
 //!
-//! When no rule applies to any group, the planner rebalances: it adds a replica where that improves the distribution,
-//! and rule 4 later drops the worst-placed one.
+//! When none of these rules applies to any group, the planner rebalances. It adds a replica on a node where that
+//! improves the spread over zones and nodes. The group then has one replica too many, so rule 4 later drops its
+//! worst-placed one.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -25,7 +27,8 @@ use crate::config::GroupId;
 use crate::controller::cluster::{ClusterController, Direction};
 use crate::mistake::mistake;
 
-/// A replica's initial copy, or a bootstrap, is abandoned if its node has been unreachable for this long.
+/// How long the planner waits for an unreachable node that is receiving a new replica, or that is needed to bootstrap a
+/// group. After this time it abandons the copy or the bootstrap.
 pub const PATIENCE: Duration = Duration::from_secs(10);
 
 /// All inputs of a node's decisions about replica placement.
@@ -43,7 +46,8 @@ pub struct PlannerInput<'a> {
     pub now: Instant,
 }
 
-/// What one group needs: an action, nothing, or something that must be waited for.
+/// The planner's decision for one group: `Ok(Some(_))` is an action to take, `Ok(None)` means that nothing needs to be
+/// done, and `Err` is a condition to wait for.
 type Need = Result<Option<Action>, Wait>;
 
 #[expect(clippy::unnecessary_wraps, reason = "it abbreviates the most frequent `Need`")]
@@ -185,7 +189,9 @@ impl<'a> Planner<'a> {
         let members = members.ok_or(Wait::Members(group))?;
         let need = self.resize(group, replica_set, members);
         let is_settled = members.members() == replica_set.wanted;
-        // A replica that answers may still be needed to commit the removal of another.
+        // Normally wait until the previous membership change is complete. Adding a replica, or dropping a failed one,
+        // may go ahead earlier. Dropping a healthy replica may not, because its vote may still be needed to commit the
+        // removal of another.
         let can_go_ahead = match &need {
             Ok(Some(Action::Steer(PlacementStep::Drop(_, replica)))) => {
                 !self.input.is_fit(replica.node())
@@ -234,8 +240,8 @@ impl<'a> Planner<'a> {
         Ok(founding.map(|founding| Action::Steer(PlacementStep::Found(group, founding))))
     }
 
-    /// Completes the bootstrap once all replicas are voters. Starts it again if one of its nodes has restarted, is
-    /// leaving, or has become unreachable or unfit.
+    /// Completes the bootstrap of `group` once all its replicas are voters. Restarts the bootstrap if one of the chosen
+    /// nodes has restarted, is leaving the cluster, is unreachable, or can no longer accept a replica.
     fn finish_founding(
         &self,
         group: GroupId,
@@ -286,13 +292,14 @@ impl<'a> Planner<'a> {
                 || members.is_retired(replica)
                 || (cannot_copy && !members.is_voter(replica))
         };
-        // A leader that is still at level 1 may have added a member after the planner adopted the group.
+        // Also look for a member that the desired placement has never listed. A leader that is still at feature level 1
+        // may have added one after the planner took control of the group.
         let is_stray =
             |it: &PeerId| !replica_set.wanted.contains(it) && !replica_set.has_dropped(*it);
 
         let useless = replica_set.wanted.iter().copied().find(is_useless);
-        // The last desired replica is dropped only if it has lost its data. In that case the leader is a dropped
-        // replica, which stays until another one can lead.
+        // Drop the group's only desired replica only if it has lost its data. The group is then led by a replica that
+        // was dropped earlier. That leader remains a member until another replica can take over.
         let useless = useless.filter(|it| replica_set.wanted.len() > 1 || self.is_lost(group, *it));
         useless.or_else(|| members.members().into_iter().find(is_stray))
     }
@@ -304,8 +311,8 @@ impl<'a> Planner<'a> {
             .is_some_and(|report| report.is_lost)
     }
 
-    /// The nodes that stay in the cluster, have neither a member nor a desired replica of the group, and have an unused
-    /// replica id.
+    /// The nodes that could get a new replica of the group. Such a node is not leaving the cluster, has no current or
+    /// desired replica of the group, and has not used up its replica ids.
     fn free_hosts(&self, replica_set: &ReplicaSet, members: &Configuration) -> BTreeSet<PeerId> {
         let taken: BTreeSet<PeerId> =
             members.members().union(&replica_set.wanted).map(|replica| replica.node()).collect();
@@ -340,7 +347,8 @@ impl<'a> Planner<'a> {
 
         if let Some(node) = self.allocation.best(&self.spare_hosts(replica_set, members), &staying)
         {
-            // Draining a live node is not urgent, so it waits for all other copies, to limit the impact on clients.
+            // Replacing a replica on a leaving node that is still up is not urgent. So that waits until no other
+            // replica is being copied anywhere, to limit the impact on clients.
             let is_drain = staying.len()
                 + leaving.iter().filter(|it| self.input.answers(**it)).count()
                 >= self.replicas;
@@ -375,8 +383,9 @@ impl<'a> Planner<'a> {
     /// Drops the replica on `node`, provided that a majority of the other replicas is reachable and has its data.
     fn drop_from(&self, group: GroupId, replica_set: &ReplicaSet, node: PeerId) -> Need {
         let others = replica_set.wanted.iter().copied().filter(|other| other.node() != node);
-        // A wiped replica learns that it has lost its data only when a leader sends it the membership. So `is_lost` is
-        // not enough: the replica must also list itself as a member.
+        // Count only replicas that have their data. Checking `is_lost` is not enough, because a replica whose directory
+        // was wiped learns of its loss only when a leader sends it the membership. So the replica must also list itself
+        // as a member.
         let counts = |replica: &PeerId| {
             let report = self.input.observed().replica(group, *replica, self.input.now);
             report.is_some_and(|report| !report.is_lost && report.members.is_member(*replica))
@@ -410,7 +419,8 @@ impl<'a> Planner<'a> {
         if is_drained { Ok(Some(Action::Release(node))) } else { Err(Wait::Drain(node)) }
     }
 
-    /// The step that starts the most beneficial rebalancing move by adding a replica, if any move improves the balance.
+    /// Finds the replica move that improves the balance most, and returns its first step, which adds a replica on the
+    /// destination node. Returns `None` if no move improves the balance.
     fn balance(&self) -> Option<PlacementStep> {
         let improvement = |(&group, replica_set): (&GroupId, &ReplicaSet)| {
             let nodes = replica_set.nodes();

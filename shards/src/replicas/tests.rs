@@ -1,5 +1,5 @@
-//! The planner in a cluster whose groups do at once what the desired placement wants. The simulation has
-//! the rest.
+//! Tests the replica planner in a model cluster whose groups adopt the desired placement instantly. The simulation
+//! tests cover delays and the remaining cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

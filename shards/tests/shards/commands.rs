@@ -99,7 +99,7 @@ fn workers_get_each_job_once_while_their_list_moves_and_its_leader_is_killed() {
         popped.take_while(|job| job != b"stop").for_each(|job| on_job.send(job).unwrap());
     });
 
-    // Each job is pushed when the last one is done, so that the worker has to wait for many of them.
+    // Push each job only after the previous one is done, so that the worker often has to block for its next job.
     let mut count = 0;
     let mut push = || {
         count += 1;

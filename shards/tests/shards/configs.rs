@@ -13,8 +13,8 @@ fn assignment_of(config: &Config) -> Assignment {
     (0..config.shards()).map(|shard| config.owner(shard)).collect()
 }
 
-/// By brute force, all assignments of the shards of `config` to its groups in which the shard
-/// counts of any two groups differ by at most one.
+/// Enumerates by brute force all balanced assignments of the shards of `config` to its groups. An assignment is
+/// balanced if the shard counts of any two groups differ by at most one.
 fn balanced_assignments(config: &Config) -> Vec<Assignment> {
     let groups: Vec<_> = config.groups().keys().copied().map(Some).collect();
 

@@ -15,7 +15,8 @@ use oarlock_storage::{DiskOptions, DiskPersister, Persister};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 const MEMBERS: usize = 3;
-/// A group's cluster id is its number, so this is above the number of any group.
+/// The cluster id of the controller. Each group uses its own number as its cluster id, so this value is higher than any
+/// group's number.
 const CONTROLLER_CLUSTER_ID: u64 = 100;
 
 pub(crate) fn deadline() -> Instant {

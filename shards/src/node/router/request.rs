@@ -237,7 +237,7 @@ impl PendingRequest {
         let groups = match &self.ops[position] {
             _ if !self.returned_by.is_empty() => self.returned_by.iter().copied().collect(),
             PendingOp { scope: Scope::Settings, op, .. } if op.is_read() => {
-                // After a miss, that group and the first are asked in turn.
+                // After each round without an answer, switch between the preferred source of the settings and group 1.
                 vec![[view.source_of_settings(), FIRST][self.misses.count % 2]]
             }
             PendingOp { scope: Scope::Settings, .. } => vec![FIRST],

@@ -1,5 +1,5 @@
-//! The router of a running node with two groups. The test takes the place of the router thread, and so
-//! sees every round but the first.
+//! Tests the router of a running node with two groups. The router thread normally starts every round of calls except a
+//! request's first. The test takes the place of that thread, so it can observe those rounds.
 
 use crossbeam_channel::{bounded, unbounded};
 use oarlock_kvserver::resp::Done;
@@ -94,7 +94,7 @@ fn a_request_that_the_first_group_hands_back_is_routed_and_takes_effect_once() {
     let mut batch = Batch::default();
     batch.push(2, false);
 
-    // A node that has not yet applied the second group's arrival sends its requests in this way.
+    // Send the request straight to group 1, as a node does that has not yet learned of the second group.
     let (sender, was_handed_back) = bounded(1);
     let (answers, _) = test.run(|done| {
         let route = test.router.route_if_handed_back(Vec::new(), OnResult::Whole(done));
@@ -223,7 +223,8 @@ fn a_level_above_the_one_that_the_node_holds_is_refused() {
     let single = SingleNode::holding(Some(Level::TWO));
     let router = single.node.store();
 
-    // The level thread notes the members' reports only after it has raised the level.
+    // Wait for the members' reports of their feature levels. The thread that raises the level records them only
+    // afterwards.
     let deadline = Instant::now() + PATIENCE;
     while router.check_level(Level::THREE).is_ok() {
         assert!(Instant::now() < deadline, "level 3 is still accepted");

@@ -44,8 +44,8 @@ impl TwoGroups {
         self.send(FIRST, &format!("rpush {key} {}", elements.join(" "))).unwrap();
     }
 
-    /// Checks that the second group has these elements at `key`, and that no group has a chunk too
-    /// many or too few.
+    /// Checks that the second group has these `elements` at `key`. Also checks that neither group has missing or
+    /// leftover chunks, the records in which a collection is stored.
     #[track_caller]
     fn check_moved(&mut self, key: &str, elements: impl IntoIterator<Item = String>) {
         let reply = self.send(SECOND, &format!("lrange {key} 0 -1")).unwrap();
@@ -82,7 +82,7 @@ fn a_list_moves_while_it_is_pushed_to_and_popped_from() {
         }
     });
 
-    // A new list must not get the number of the one that has arrived.
+    // A new list must not reuse the internal id of the list that has migrated to this group.
     groups.send(SECOND, &format!("copy {TAG} {TAG}copy")).unwrap();
     groups.check_moved(TAG, expected.into_iter().map(element));
 }
@@ -235,7 +235,7 @@ fn a_merge_on_the_disk_gives_the_same_state_and_leaves_no_file() {
         (store.to_bytes(), merged.incomplete)
     };
 
-    // The second group has none of the list, a part of it, and all of it.
+    // Try three lengths of the second group's log, at which it has none of the list, a part of it, and all of it.
     for second_len in [0, second.log.len() / 2, second.log.len()] {
         let replay = |group: &TestGroup, len| {
             Replayed::on_disk(group.id, None, &group.log[..len], &scratch).unwrap()

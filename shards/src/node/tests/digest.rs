@@ -1,4 +1,5 @@
-//! The digest by which tests compare entries, answers and snapshots with those of a release.
+//! A hash of log entries, replies and snapshots. Tests compare it with the hash that a released version produced, to
+//! show that the formats have not changed.
 
 /// FNV-1a, which no version of Rust changes.
 pub(super) struct Digest(pub(super) u64);

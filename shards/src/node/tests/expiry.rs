@@ -1,5 +1,5 @@
-//! Keys expire and a delivery returns at each step of the move of their slot. The store counts each
-//! where it publishes the event.
+//! Tests expiry during a slot migration. At each step of the migration, keys expire and the lease on a popped element
+//! ends. The tests count these events at the point where the store publishes them.
 
 use super::*;
 use crate::group::messages::{Cursor, MoveProgress};
@@ -24,7 +24,7 @@ struct Events {
 /// A string and a list expire, and one job returns.
 const EACH_ONCE: Events = Events { expired: 2, returned: 1 };
 
-/// A move of the tag's slot, whose groups have clocks of their own.
+/// A migration of the slot that holds the test's keys, between two groups with independent clocks.
 struct Scene {
     groups: TwoGroups,
     slot_move: Move,
@@ -32,7 +32,8 @@ struct Scene {
     now: Duration,
     /// The groups whose clocks are ahead of that by [`LATE`].
     late: &'static [GroupId],
-    /// Whether each export that may release the slot does so, however many pages remain.
+    /// Whether the old group stops serving the slot at the first export that allows it, even if more pages remain to be
+    /// sent.
     is_hasty: bool,
     events: Events,
 }
@@ -123,7 +124,8 @@ impl Scene {
         }
     }
 
-    /// Lets a new migrator reach `goal`, and then all time run out. Returns all events.
+    /// Runs a new migrator until it reaches `goal`, and then advances the clocks until everything has expired. Returns
+    /// all events.
     fn end(mut self, goal: Goal) -> Events {
         let mut migration = self.migration(goal);
         self.run(&mut migration, 2 * STEPS_MAX);
@@ -137,7 +139,8 @@ impl Scene {
     }
 }
 
-/// The events of each way in which time can pass during a move at `level`.
+/// Runs a migration at feature `level` once for each schedule of advancing the groups' clocks, and returns the events
+/// of each run.
 fn outcomes(level: Level) -> Vec<Events> {
     let mut outcomes = Vec::new();
     for goal in [Goal::Finish, Goal::Withdraw] {
@@ -160,7 +163,8 @@ fn key_expires_and_job_returns_at_exactly_one_group_whenever_their_time_comes() 
     }
 }
 
-/// This also shows that the ways above reach the steps at which the groups must agree.
+/// The repeated and missing events also show that the schedules in `outcomes` reach the migration steps at which the
+/// two groups could disagree about expiry.
 #[test]
 fn level_two_replays_with_its_repeated_and_missing_events() {
     let outcomes = outcomes(Level::TWO);

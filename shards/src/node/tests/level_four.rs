@@ -1,4 +1,4 @@
-//! At level 4, two groups write and answer what release 0.4.0 wrote and answered.
+//! Checks that at feature level 4, two groups produce the same log entries, replies and snapshots as release 0.4.0.
 
 use super::level_three::{execute, raise, replay};
 use super::seeded::{PAGE_BYTES, Run, command};
@@ -16,7 +16,7 @@ fn the_share_of_a_group_whose_slots_move_is_as_released() {
     run.configure("CONFIG SET maxmemory 100000");
     execute(&mut run, FIRST, command(&format!("SETRANGE {TAG}long 70000 x")));
 
-    // The first group keeps the room of all slots until the move is settled.
+    // Group 1 keeps the `maxmemory` share of all slots until the migration is complete.
     let placement = run.change(1, GroupChange::Add(1));
     let changes = run.replica(FIRST).machine.settings().changes();
     run.configure("CONFIG SET maxmemory 100001");

@@ -1,10 +1,10 @@
-//! A move at level 1 writes what release 0.1.0 wrote.
+//! Checks that a slot migration at feature level 1 writes the same bytes as release 0.1.0.
 
 use super::digest::Digest;
 use super::*;
 
-/// The entries hold the pages and cursors, and the snapshots hold the phases and the steps'
-/// answers.
+/// This covers every encoding of a migration. The log entries contain its pages and cursors, and the snapshots contain
+/// its phases and the replies to its steps.
 #[test]
 fn the_entries_and_snapshots_of_a_move_are_as_released() {
     let key = |number: u64| format!("{TAG}{}", number % 23).as_str().into();

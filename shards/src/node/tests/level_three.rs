@@ -1,5 +1,5 @@
-//! At level 3, two groups write and answer what release 0.3.0 wrote and answered, and a restore merges them into the
-//! same state.
+//! Checks that at feature level 3, two groups produce the same log entries, replies and snapshots as release 0.3.0. A
+//! restore must also merge the groups into the same state as in that release.
 
 use oarlock_keyspace::eviction::Choice;
 use oarlock_keyspace::{Callers, LoginCheck};
@@ -35,7 +35,7 @@ pub(super) fn raise(run: &mut Run, level: Level) {
     }
 }
 
-/// Executes one command on a key with the tag, and returns the answer.
+/// Executes one command on a key with the hash tag `TAG`, and returns the reply.
 pub(super) fn execute(run: &mut Run, group: GroupId, op: Op) -> Answer {
     run.call(group, &ShardCommand::Ops { ops: vec![(tag_slot(), op)], request_id: None }).answers()
         [0]
@@ -68,7 +68,7 @@ fn adopt_library(run: &mut Run) {
     );
 }
 
-/// Now and then writes entries that only level 3 has, also while slots move.
+/// Occasionally writes log entries that exist only from feature level 3 on. It is also called during slot migrations.
 fn take_step_of_level_three(run: &mut Run) {
     let group = run.random.pick(&[FIRST, SECOND]);
     match run.random.below(12) {
@@ -89,7 +89,8 @@ fn take_step_of_level_three(run: &mut Run) {
     }
 }
 
-/// Lowers `maxmemory` for a moment, and evicts keys of either tag. A group spares those of foreign slots.
+/// Lowers `maxmemory` briefly, so that the group evicts keys with either of the test's hash tags. A group does not
+/// evict keys in slots that it is still receiving or already deleting.
 fn evict(run: &mut Run, group: GroupId) {
     run.configure("CONFIG SET maxmemory 2000 maxmemory-policy noeviction");
     let answer = execute(run, group, command(&format!("SADD {TAG}set refused")));
@@ -107,7 +108,7 @@ fn evict(run: &mut Run, group: GroupId) {
     run.configure("CONFIG SET maxmemory 1gb");
 }
 
-/// Notes the state that a restore makes of the two logs as they are now.
+/// Merges the current logs of the two groups, as a restore does, and adds the resulting state to the digest.
 fn merge(run: &mut Run) {
     let [first, second] =
         [FIRST, SECOND].map(|id| Replayed::new(id, None, &run.replica(id).log).unwrap());
@@ -120,7 +121,8 @@ fn merge(run: &mut Run) {
     run.digest.write(&merged.to_bytes());
 }
 
-/// Looks at what the second group has got, and sends it a command that was admitted by older users.
+/// Reads the data that has migrated to the second group. Also sends that group a command whose permissions were checked
+/// against an older version of the ACL.
 fn use_new_group(run: &mut Run) {
     let answer = execute(run, SECOND, command(&format!("HTTL {TAG}lasting FIELDS 1 field")));
     run.mark_if(
@@ -211,7 +213,8 @@ fn the_move_of_a_string_in_pieces_is_as_released() {
     run.finish(Migration::all(&placement, PAGE_BYTES));
     run.call(FIRST, &ShardCommand::Settle(2));
 
-    // Only one slot moves with the string, since each further step would add a long snapshot.
+    // Migrate only the slot that holds the long string, because every additional migration step would add another large
+    // snapshot.
     execute(&mut run, SECOND, command(&format!("SETRANGE {TAG}long {VALUE_BYTES_MAX} end")));
     let placement = run.change(2, GroupChange::Move(tag_slot()..tag_slot() + 1, FIRST));
     run.finish(Migration::all(&placement, PAGE_BYTES));

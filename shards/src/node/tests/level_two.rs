@@ -1,4 +1,4 @@
-//! At level 2, two groups write and answer what release 0.2.0 wrote and answered.
+//! Checks that at feature level 2, two groups produce the same log entries, replies and snapshots as release 0.2.0.
 
 use super::seeded::Run;
 use super::*;
@@ -11,7 +11,8 @@ const COMMANDS: &str = "RPUSH @list % % %; RPUSH @list % % %; BLPOP @list 0; LRA
     SET @text# % PX 300; PEXPIRE @hash 5000; COPY @list @copy REPLACE; DEL @copy; INCR @count; \
     PUBLISH news #; GEOADD @places 13 38 #";
 
-/// The leader of the release logged such a command, so a log may hold one.
+/// Sends a truncated command. A leader of release 0.2.0 appended such a command without checking it, so an existing log
+/// may contain one.
 fn send_cut_command(run: &mut Run) {
     let mut call = codec::encode(&ShardCommand::Broadcast(increment(TAG))).unwrap();
     call.pop();

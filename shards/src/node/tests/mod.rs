@@ -61,7 +61,8 @@ struct TestGroup {
     id: GroupId,
     machine: KvMachine,
     log: Vec<Entry>,
-    /// The lengths of `log` before and after each command that may affect the tag's slot.
+    /// The lengths of `log` before and after each command that may affect the slot of `TAG`. Tests replay the log up to
+    /// these lengths.
     cut_points: BTreeSet<usize>,
 }
 
@@ -163,8 +164,8 @@ impl TwoGroups {
         }
     }
 
-    /// Adds the second group and carries out all moves. `before_step` runs before each step of the
-    /// move that contains the tag's slot.
+    /// Adds the second group and performs all slot migrations. `before_step` runs before each step of the migration
+    /// that includes the slot of `TAG`.
     fn migrate(&mut self, page_bytes: u32, mut before_step: impl FnMut(&mut Self, &Step)) {
         let members = vec!["1=".to_owned()];
         let add = ShardCommand::Change { settled: 1, change: GroupChange::Add(1), members };
@@ -185,8 +186,8 @@ impl TwoGroups {
         }
     }
 
-    /// Adds the second group. `during_copy` runs once, when the first page of the tag's slot has
-    /// been exported but not yet installed.
+    /// Adds the second group and migrates its slots. `during_copy` runs once, when the first page of records for the
+    /// slot of `TAG` has been exported but not yet installed.
     fn add_second_group(&mut self, during_copy: impl FnOnce(&mut Self)) {
         let mut during_copy = Some(during_copy);
         self.migrate(PAGE_BYTES_MAX, |groups, step| {
@@ -252,7 +253,7 @@ fn a_merge_takes_the_most_recent_copy_of_a_slot_however_far_each_log_lags() {
     let deleted_key = format!("{TAG}deleted");
     let mut groups = TwoGroups::new();
 
-    // The tag's key is 1 before the move, 2 during the move, and 3 after it.
+    // The key `TAG` has the value 1 before the migration, 2 during it, and 3 after it.
     groups.execute(FIRST, increment(&deleted_key));
     groups.execute(FIRST, set("1"));
     groups.add_second_group(|groups| {
@@ -277,8 +278,8 @@ fn a_merge_takes_the_most_recent_copy_of_a_slot_however_far_each_log_lags() {
     assert_eq!(rows, ["11223", "11223", "11223", "11223", "11223", "22223", "22223", "??223"]);
 }
 
-/// The one-character value of the tag's key, or `?` if its slot is reported as incomplete. Also
-/// checks that `deleted_key` has not come back, and that the merged group needs no routing.
+/// Returns the one-character value of the key `TAG` in `merged`, or `?` if the merge reports its slot as incomplete.
+/// Also checks that `deleted_key` has not reappeared, and that the merged group executes requests without a router.
 fn value_after_merge(merged: &Merged, deleted_key: &str) -> char {
     let mut store = new_machine(FIRST);
     store.replace_by_snapshot(&merged.snapshot).unwrap();
@@ -309,7 +310,7 @@ fn a_merge_has_the_highest_level_of_any_group() {
 
 #[test]
 fn pages_grow_until_the_migrator_keeps_up_with_a_fast_writer() {
-    // A page of this size holds two keys, and the writer adds five times as many for each page.
+    // A page of this size holds two keys. The test writes five times as many new keys for each page that is copied.
     const PAGE_BYTES: u32 = 100;
     const KEYS_PER_EXPORT: usize = 10;
 
@@ -328,8 +329,8 @@ fn pages_grow_until_the_migrator_keeps_up_with_a_fast_writer() {
     assert_eq!(groups.execute(SECOND, Op::DbSize), Answer::Integer(keys_written));
 }
 
-/// Two groups at the highest level. The first has been given this `maxmemory`, and has passed it
-/// on.
+/// Creates two groups at the highest feature level. `maxmemory` is set to `bytes` in group 1, and the setting is copied
+/// to the second group.
 fn groups_with_maxmemory(bytes: usize) -> TwoGroups {
     let mut groups = TwoGroups::new();
     groups.raise(FIRST);
@@ -369,7 +370,8 @@ fn a_move_loses_no_key_to_maxmemory_and_the_new_group_has_its_share_of_it() {
     let mut groups = groups_with_maxmemory(1000);
     assert_eq!(*groups.apply(FIRST, (0..8).map(put).collect()), [const { Answer::Ok }; 8]);
 
-    // With pages of one key, the later keys arrive at a group that is above its share.
+    // Migrate one key per page, so that the later keys arrive when the second group already exceeds its share of
+    // `maxmemory`.
     groups.migrate(1, |_, _| {});
     assert_eq!(groups.execute(SECOND, Op::DbSize), Answer::Integer(8));
     assert_eq!(groups.execute(SECOND, put(9)), Answer::Error(OpError::OutOfMemory));

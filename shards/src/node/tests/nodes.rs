@@ -1,5 +1,6 @@
-//! Three nodes whose supervisors and surveyors have no threads: a test takes their steps. A call between
-//! the nodes runs on the caller's thread, so a round of polls is over when its step returns.
+//! A test cluster of three nodes. Their periodic tasks, the supervisor and the surveyor, have no threads, so a test
+//! runs their steps explicitly. A call between the nodes runs on the caller's thread, so a round of polls is complete
+//! when its step returns.
 #![expect(clippy::disallowed_methods, reason = "these tests wait for Raft in real time")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,14 +40,15 @@ pub(super) const SECOND: GroupId = GroupId(2);
 
 const REPORT: &str = "Census.Report";
 
-/// What happens to the polls for a node's status and report. All other calls arrive.
+/// How the test network treats the polls for a node's status and for its report on its replicas. All other calls are
+/// delivered.
 #[derive(Clone, Copy, Default)]
 pub(super) enum Questions {
     #[default]
     Arrive,
     /// As between two connection attempts: only inquiries arrive.
     FindLinkPaused,
-    /// Those for the report fail, as they did just before the node came up.
+    /// The polls for the node's report on its replicas fail, as if they had been sent just before the node started.
     FailForReports,
     Fail,
     /// The polls neither succeed nor fail.

@@ -1,7 +1,9 @@
-//! Writes a seeded log for two groups, by which the tests of a released level compare a build with that release.
+//! Generates a pseudo-random log for two groups from a fixed seed. The tests of each released feature level hash the
+//! outcome, and compare the hash (the *digest*) with the one that the release produced.
 //!
-//! The digest covers each encoded request, each encoded reply, and the snapshots. From level 3 on it also covers the
-//! charges, and the digests of the states. The clients send no script, because this crate can be built without them.
+//! The digest covers each encoded request, each encoded reply, and the snapshots. From feature level 3 on, it also
+//! covers the costs that the store charges for commands, and the store's own digests of its state. The clients send no
+//! scripts, because this crate can be built without scripting.
 
 use oarlock_keyspace::Charges;
 use oarlock_kvserver::sharding::{CHUNKS, CURSORS_PER_SLOT, DELIVERIES};
@@ -54,7 +56,7 @@ pub(super) struct Replica {
 }
 
 pub(super) struct Run {
-    /// The clients' commands. `@` stands for a tag, `#` for a number, and `%` for a long element.
+    /// Templates for the clients' commands. `@` stands for a hash tag, `#` for a number, and `%` for a long element.
     commands: &'static str,
     /// Is called before each request of [`serve_clients`](Self::serve_clients).
     pub(super) before_request: fn(&mut Self),
@@ -62,7 +64,7 @@ pub(super) struct Run {
     pub(super) random: SplitMix64,
     pub(super) now: Duration,
     numbering: Numbering,
-    /// The deliveries that have not been settled, all of the slot of [`TAG`].
+    /// The receipts for popped elements whose leases are still open. All of them belong to the slot of [`TAG`].
     pub(super) receipts: Vec<Receipt>,
     pub(super) digest: Digest,
     reached: BTreeSet<&'static str>,
@@ -266,7 +268,8 @@ impl Run {
         self.mark_if("a page of a scan", matches!(output.answers(), [Answer::Page { .. }]));
     }
 
-    /// Sends a clerk's request twice, first as a fast attempt. It also asks for its fencing number.
+    /// Sends a clerk's request twice. The first time, it is sent as a *fast attempt*, which has only a small budget of
+    /// work. The request also asks for its fencing token.
     fn send_as_clerk(&mut self, group: GroupId) {
         let ops = vec![(tag_slot(), increment(TAG)), (tag_slot(), Op::Index)];
         let request_id = Some(self.numbering.next(self.now.as_micros() as u64));
@@ -278,7 +281,8 @@ impl Run {
         self.mark_if("a clerk's duplicate", is_executed && first == second);
     }
 
-    /// Sends more work than a fast attempt allows: as a clerk's request, and as a transaction in a batch.
+    /// Sends commands that exceed the small budget of work with which a request is first tried. They are sent both as a
+    /// clerk's request, and as a transaction in a batch.
     fn send_long_work(&mut self, group: GroupId) {
         let mut ops = vec![(tag_slot(), increment(TAG))];
         ops.extend(vec![(tag_slot(), Op::Keys { pattern: vec![b'x'; 1000].into() }); 110]);
@@ -309,7 +313,8 @@ impl Run {
         }
     }
 
-    /// Sends at most `steps_max` steps of `migration`. Clients work between those of the tag's slot.
+    /// Sends at most `steps_max` steps of `migration`. Clients send requests between the steps that migrate the slot of
+    /// `TAG`.
     fn migrate(&mut self, migration: &mut Migration, steps_max: usize) {
         for _ in 0..steps_max {
             let Some((group, Command::Step(slot_move, step))) = migration.call() else { return };
@@ -334,7 +339,8 @@ impl Run {
         migrations
     }
 
-    /// Takes each kind of step with the desired placement. The last one was planned from an old version.
+    /// Applies each kind of `PlacementStep` to the desired placement of the replicas. The last step was planned from an
+    /// outdated version of that placement.
     fn place_second_group(&mut self) {
         let [one, two, three, four] = [1, 2, 3, 4].map(PeerId);
         let founding = Founding { founder: one, processes: [(one, 11), (two, 22)].into() };
@@ -391,8 +397,8 @@ impl Run {
         self.call(FIRST, &ShardCommand::SettleWithdrawn { num: 3, kept });
     }
 
-    /// Lets clients work while a second group is added, and while a further move is withdrawn.
-    /// `after_move` happens between the two.
+    /// Runs client requests while a second group is added, and then while another slot migration is started and rolled
+    /// back. `after_move` is called between the two.
     pub(super) fn move_and_withdraw(&mut self, after_move: fn(&mut Self)) {
         (0..60).for_each(|_| self.send_batch(FIRST, Vec::new()));
 
@@ -414,7 +420,8 @@ impl Run {
         }
     }
 
-    /// Checks that the log has reached the cases of every level and `more`, so that the digest pins them.
+    /// Checks that the generated log has exercised the cases that all feature levels share, and the cases in `more`.
+    /// The digest detects a change only in cases that the log contains.
     #[track_caller]
     pub(super) fn assert_reached(&self, more: &[&str]) {
         let cases = CASES.iter().chain(more);

@@ -1,4 +1,5 @@
-//! The subscribers of a node whose surveyor misses states of the controller, as after a lag.
+//! Tests what happens to a node's pub/sub subscribers if the node does not observe every change to the list of groups.
+//! That occurs when a lagging node applies several changes at once.
 
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
@@ -58,7 +59,8 @@ fn catch_up(node: &Node) -> Result<(), ExecuteError> {
     results.recv_timeout(PATIENCE).unwrap()
 }
 
-/// Tells `node` that [`SECOND`] is open, after the founding that began with `first_generation`.
+/// Tells `node` that the group [`SECOND`] has finished its bootstrap. `first_generation` identifies the bootstrap
+/// attempt.
 fn open(node: &Node, first_generation: u16) {
     let mut controller = ClusterController::clone(&node.groups.view.get().controller);
     controller.oversight.roster.groups.entry(SECOND).or_default().first_generation =
@@ -66,7 +68,8 @@ fn open(node: &Node, first_generation: u16) {
     node.groups.view.set_controller(controller);
 }
 
-/// Whether a subscriber stays connected if `story` happens to the new group, and the group then leaves with no answer.
+/// Whether a subscriber stays connected in this scenario: `story` runs for a new group, and the group is then removed
+/// without having replied to the node.
 fn stays_connected(story: impl FnOnce(&mut Node)) -> bool {
     let mut nodes = Nodes::start();
     let mut subscriber = Subscriber::at(nodes.node(1));

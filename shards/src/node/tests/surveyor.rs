@@ -1,4 +1,5 @@
-//! The surveyor: which nodes' reports it gets, and what it passes on to this node's group clients.
+//! Tests the surveyor, which keeps a node's group clients up to date. They cover which nodes' reports it receives, and
+//! what it passes on to those clients.
 
 use std::sync::{Arc, mpsc};
 

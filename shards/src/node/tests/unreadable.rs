@@ -1,4 +1,5 @@
-//! Commands for the shard state that this build cannot read: at the leader, and in the log.
+//! Tests the handling of group commands that this build cannot decode, both when they are sent to the leader and when
+//! they are already in the log.
 
 use oarlock_kvserver::sharding::{Callers, with_batch};
 use oarlock_kvserver::{Receipt, Settlement};
@@ -16,7 +17,8 @@ fn put_command() -> Vec<u8> {
 
 /// A command of a new kind, and a known command with an operation of a new kind.
 fn commands_of_a_later_build() -> [Vec<u8>; 2] {
-    // The schema, the command's variant, the number of operations and the slot come before it.
+    // The offset of the operation's enum tag in an encoded command. It follows the schema byte, the command's enum tag,
+    // the number of operations and the slot.
     const OP_VARIANT_AT: usize = 1 + 4 + 8 + 2;
 
     let mut with_new_op = put_command();

@@ -1,4 +1,4 @@
-//! A change that is withdrawn at each step of the move of the tag's slot.
+//! Tests the rollback of a configuration change, at each step of the migration of the slot that holds the test's keys.
 
 use super::*;
 use crate::group::messages::MoveProgress;
@@ -34,7 +34,7 @@ impl TwoGroups {
     }
 }
 
-/// Two groups, of which the second is about to get the tag's slot with its keys.
+/// Creates two groups. The slot of `TAG` has keys, and is about to migrate to the second group.
 fn before_the_move() -> (TwoGroups, Placement) {
     let mut groups = TwoGroups::new();
     groups.raise(FIRST);
@@ -45,7 +45,8 @@ fn before_the_move() -> (TwoGroups, Placement) {
     groups.apply(FIRST, (0..KEYS).map(|number| increment(&format!("{TAG}{number}"))).collect());
     let placement = groups.ask_controller(&change(1, GroupChange::Add(1)));
 
-    // The second group has slots already, so it must discard what it gets in vain.
+    // Complete one migration first, so that the second group owns slots and survives the rollback. It must then delete
+    // the keys that it received from the cancelled migration.
     let first_move = placement.moves()[..1].to_vec();
     groups.run(Migration::of(first_move, Goal::Finish, PAGE_BYTES));
     (groups, placement)

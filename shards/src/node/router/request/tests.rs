@@ -67,8 +67,9 @@ impl Routing {
         Self { request, view, result }
     }
 
-    /// Runs a round, which must make exactly the `expected` calls: each to this group, for the
-    /// operations at these positions, and with this result. Returns whether another round follows.
+    /// Runs one round of the request, and checks that it makes exactly the `expected` calls. Each expected call names
+    /// its group, the positions of its operations in the request, and the result that the test returns for it. Returns
+    /// whether another round follows.
     #[track_caller]
     fn round<const N: usize>(
         &mut self,
@@ -269,7 +270,8 @@ fn a_late_call_postpones_only_the_operations_of_its_group() {
     assert_eq!(routing.finish(), Ok(vec![Answer::Error(OpError::Deferred), Answer::Integer(1)]));
 }
 
-/// A write that has missed its moving slot once, and whose second call was returned as late after `delay`.
+/// Sets up a write to a migrating slot. Its first call reached a group that did not serve the slot. Its second call was
+/// returned unexecuted after `delay`, because the request had waited too long.
 fn late_write_to_a_moving_slot(delay: Duration) -> Routing {
     let mut routing = front_end_routing(vec![increment(MOVES)]);
     routing.view = view(true);
