@@ -38,7 +38,7 @@ pub(super) struct Checker {
     /// Empty if the workload has no reads.
     keys: Vec<KeyHistory>,
     next: u64,
-    /// A buffer for values. Only its head changes from one write to the next.
+    /// A reusable buffer for the value of a write. Only its first `HEAD_BYTES` bytes change from one write to the next.
     value: Vec<u8>,
 }
 
@@ -48,7 +48,8 @@ const HEAD_BYTES: usize = 16 + 1 + 14 + 1;
 const FILLER: u8 = b'.';
 
 impl Checker {
-    /// A checker for `keys` keys. Unless `is_read`, it only numbers the writes and remembers none.
+    /// Creates a checker for `keys` keys. `is_read` says whether the workload has reads. If it has none, the checker
+    /// only numbers the writes, and keeps no history.
     pub(super) fn new(keys: usize, value_bytes: usize, is_read: bool) -> Self {
         let keys = if is_read { keys } else { 0 };
         Self { keys: vec![KeyHistory::default(); keys], next: 1, value: vec![FILLER; value_bytes] }
@@ -88,12 +89,14 @@ impl Checker {
         }
     }
 
-    /// To be called when a read is sent. The result goes to [`check`](Self::check) with the answer.
+    /// The latest send time among the acknowledged writes of `key`. Call this when a read is sent, and pass the result
+    /// to [`check`](Self::check) together with the read's reply.
     pub(super) fn settled(&self, key: usize) -> Option<Instant> {
         self.keys[key].settled
     }
 
-    /// Checks the `value` that a read of `key` returned. `settled` is from the time of sending.
+    /// Checks that the `value` that a read of `key` returned is not stale. `settled` is what the method `settled`
+    /// returned when the read was sent.
     pub(super) fn check(
         &self,
         key: usize,

@@ -23,7 +23,8 @@ pub(super) struct Pending {
     pub(super) key: usize,
     /// For a write: its number in the checker.
     pub(super) number: u64,
-    /// For a read: the checker's `settled` time of the key when the read was sent.
+    /// For a read: the result of `Checker::settled` for the key when the read was sent. A write that was acknowledged
+    /// before this time had been overwritten, so the read must not return it.
     pub(super) settled: Option<Instant>,
     /// The time from which the request's latency counts.
     pub(super) since: Instant,
@@ -47,7 +48,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects to `target`. The handshake of TLS and `AUTH` block, each for `timeout` at most.
+    /// Connects to `target`. The TLS handshake and `AUTH` are blocking, and each may take up to `timeout`.
     pub(super) fn open(
         target: &Target,
         config: &RunConfig,
@@ -100,7 +101,8 @@ impl Connection {
         }
     }
 
-    /// Queues a reminder if the oldest request has waited for `after` or longer.
+    /// If the oldest request has waited for `after` or longer, queues a message that prompts the server to process it.
+    /// Only ZooKeeper needs this (see the module `zookeeper`).
     pub(super) fn remind(&mut self, now: Instant, after: Duration) {
         let is_late = |pending: &Pending| now.saturating_duration_since(pending.since) >= after;
         if self.pending.front().is_some_and(is_late) {
@@ -108,7 +110,8 @@ impl Connection {
         }
     }
 
-    /// Closes the session if the socket takes the message at once, and waits for no answer.
+    /// Sends the protocol's message for closing the session, if that is possible without blocking. Does not wait for a
+    /// reply.
     pub(super) fn say_goodbye(&mut self) {
         self.protocol.goodbye(&mut self.output);
         // A lost connection ends the session too.

@@ -1,7 +1,8 @@
 //! The load generator's event loop.
 //!
-//! A run has up to three parts: a sweep that writes every key, the measurement with its warm-up,
-//! and a sweep that removes the written keys.
+//! A run has up to three phases. The first writes every key once, the second is the warm-up and the measurement, and
+//! the third removes the written keys. The first and third phase, which send one request for each key, are called
+//! *sweeps*.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
@@ -21,14 +22,15 @@ use super::protocol::{Answer, Request};
 use super::results::Results;
 use super::workload::{Kind, Workload, key_name};
 
-/// The time-out of the first connections. They all come at once, so some need a second attempt.
+/// The timeout for the initial connections. It is long because they are all opened in a burst, so TCP has to retry some
+/// of them.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time-out of a reconnect. It is short, because all other clients wait meanwhile.
 const RECONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a client waits before it connects again.
 const RECONNECT_AFTER: Duration = Duration::from_millis(10);
-/// If a reply is this late, a reminder is sent to the node, and repeated at this interval. Only some protocols need
-/// that.
+/// If a request has waited this long for its reply, the client sends a ping (a *reminder*), and repeats it at this
+/// interval. Only ZooKeeper needs that, because it may hold a request back until another one arrives.
 const REMIND_AFTER: Duration = Duration::from_millis(100);
 /// How long outstanding answers are awaited after the measurement.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
@@ -40,8 +42,8 @@ const SWEEP_PIPELINE: usize = 16;
 const REMOVAL_PATIENCE: Duration = Duration::from_secs(2);
 /// The shortest sleep of an open loop between due requests.
 ///
-/// Waking for each of 20,000 requests per second would take a fifth of a CPU from the nodes. Latencies still count from
-/// the due time.
+/// An *open loop* (`--rate`) sends requests on a fixed schedule. Waking up for each of 20,000 requests per second would
+/// take a fifth of a CPU from nodes on the same machine. A request's latency is still measured from its scheduled time.
 const TICK: Duration = Duration::from_micros(500);
 /// The most events that one wait returns. The next wait returns the others.
 const EVENTS_MAX: usize = 1024;
@@ -76,13 +78,14 @@ struct Driver<'a> {
     sweep: Option<Sweep>,
     /// For each key, whether a write of it has been sent.
     written: Vec<bool>,
-    /// When late answers are next looked for. `None` if the protocol needs no reminders.
+    /// When to check next for overdue replies, and to ping their servers. `None` if the protocol does not need that.
     reminds_at: Option<Instant>,
-    /// The due times of the open loop's requests that have found no idle client yet.
+    /// With `--rate`: the scheduled times of the requests that are due, but have not been sent because all clients were
+    /// busy.
     backlog: VecDeque<Instant>,
     /// When the open loop's next request is due.
     due: Instant,
-    /// The open loop does not wake for a due request before this time.
+    /// With `--rate`: the earliest time at which the event loop wakes up to send scheduled requests. See `TICK`.
     next_tick: Instant,
     /// Where to look for an idle client first.
     next_idle: usize,
@@ -148,7 +151,8 @@ pub(super) fn run(config: &RunConfig, workload: Workload) -> anyhow::Result<Resu
 
 impl Driver<'_> {
     fn connect(&mut self, client: usize) -> anyhow::Result<()> {
-        // The offset grows with the attempts, so that reconnects move on to other nodes.
+        // Choose the node. The added offset grows with the number of connection attempts, so that a client that keeps
+        // reconnecting tries other nodes.
         let RunConfig { targets, clients, .. } = self.config;
         let target = &targets[(client + self.connects / clients) % targets.len()];
         let is_first = self.connects < self.config.clients;
@@ -166,7 +170,8 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Runs the current sweep until it is done, an error comes, or no answer comes for `patience`.
+    /// Runs the current `Sweep`, which writes or removes every key. Returns when the sweep is done, when a request
+    /// fails, or when no reply has arrived for `patience`.
     fn sweep(&mut self, patience: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + SWEEP_MAX;
         self.last_answer = Instant::now();
@@ -230,7 +235,8 @@ impl Driver<'_> {
         if let Some(at) = self.reminds_at {
             until = until.min(at);
         }
-        // While there is a backlog, the next due request could not be sent, so do not wake for it.
+        // Wake up for the next scheduled request, unless earlier ones are still waiting for an idle client. The next
+        // one could not be sent then anyway.
         if self.is_open_loop() && self.backlog.is_empty() && self.is_sending(Instant::now()) {
             until = until.min(self.due.max(self.next_tick));
         }
@@ -267,8 +273,8 @@ impl Driver<'_> {
             Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(error) => Err(error),
         };
-        // `epoll::wait` rounds its timeout to milliseconds, which is too coarse for an open loop. So an open loop
-        // sleeps in `poll` on the epoll descriptor instead.
+        // `epoll::wait` rounds its timeout to milliseconds, which is too coarse for sending at a fixed rate. In that
+        // mode, sleep in `poll` on the epoll descriptor instead, and then fetch the events without waiting.
         let is_open = self.is_open_loop();
         if is_open {
             ignore_interrupt(event::poll(
@@ -354,8 +360,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Notes the pause from the last answer until `now`. Time before the measured period does not
-    /// count: with many keys or connections, the first request comes late.
+    /// Records the time from the last reply until `now` as a pause in the service. Time before the measured period does
+    /// not count, because with many keys or connections the first request is sent late.
     fn note_silence(&mut self, now: Instant) {
         let begins = self.period.map_or(now, |period| period.begins);
         let silent = now.saturating_duration_since(self.last_answer.max(begins));
@@ -373,8 +379,8 @@ impl Driver<'_> {
         self.lost.push_back((Instant::now() + RECONNECT_AFTER, client));
     }
 
-    /// Starts requests: on every idle client in a closed loop, and those that are due in an open
-    /// loop.
+    /// Starts new requests. With `--rate` (an open loop), it starts those whose scheduled time has come. Otherwise it
+    /// starts requests on every idle client.
     fn start_requests(&mut self) {
         let now = Instant::now();
         if !self.is_open_loop() {
@@ -469,7 +475,8 @@ impl Driver<'_> {
         true
     }
 
-    /// Sends a client's queued bytes. If the socket is full, epoll is told to watch for room.
+    /// Sends a client's queued bytes. If the socket's send buffer is full, epoll is told to report when the socket is
+    /// writable again.
     fn send(&mut self, client: usize) {
         let Some(connection) = &mut self.clients[client] else { return };
         let sent = connection.send().and_then(|is_left| {

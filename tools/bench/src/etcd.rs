@@ -23,7 +23,8 @@ const WINDOW_UPDATE: u8 = 8;
 const INITIAL_WINDOW_SIZE: u16 = 4;
 /// The default window of a stream, and the initial window of the connection.
 const WINDOW: i64 = 65_535;
-/// The window that the server gets for each stream. It is larger than any answer.
+/// The flow-control window that this client grants the server for each stream. It is larger than any reply, so it never
+/// needs an update.
 const OWN_WINDOW: u32 = i32::MAX as u32;
 
 /// The flags of frames.
@@ -34,7 +35,8 @@ const END_HEADERS: u8 = 4;
 const FRAME_HEAD: usize = 9;
 /// The longest frame: HTTP/2's default limit.
 const FRAME_BYTES_MAX: usize = 16 << 10;
-/// After receiving this many bytes, the client renews the server's window for the connection.
+/// After receiving this many bytes, the client sends a `WINDOW_UPDATE` for the connection, which allows the server to
+/// send more.
 const WINDOW_STEP: u32 = 16 << 10;
 
 /// The length of the prefix that gRPC puts before each message.
@@ -233,8 +235,8 @@ impl Etcd {
     }
 }
 
-/// The headers of a call in HPACK: indexes into the static table (RFC 7541, appendix A) where it
-/// has the name, and literals otherwise.
+/// Encodes the headers of a call in HPACK, HTTP/2's header format. A header name that is in HPACK's static table (RFC
+/// 7541, appendix A) is written as its index. Other names are written as literals.
 fn headers(path: &str) -> Vec<u8> {
     // `:method: POST`, `:scheme: http`, and the name `:path`.
     let mut block = vec![0x83, 0x86, 0x04];

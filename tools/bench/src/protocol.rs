@@ -22,7 +22,8 @@ pub(super) enum Answer {
 pub(super) enum Decoded {
     /// The next message has not arrived completely.
     Incomplete,
-    /// A message of `bytes` bytes. It has no `answer` if it only serves the protocol itself.
+    /// A complete message of `bytes` bytes. `answer` is `None` if the message completes no request, as for a handshake
+    /// or a flow-control message.
     Complete { bytes: usize, answer: Option<Answer> },
 }
 

@@ -22,8 +22,8 @@ pub(super) enum ProtocolKind {
 }
 
 impl ProtocolKind {
-    /// Whether a connection may have several requests in flight, to be answered in order. ZooKeeper
-    /// answers in order too, but a put may need a second request.
+    /// Whether a connection may have several requests in flight, whose replies arrive in order. ZooKeeper also replies
+    /// in order, but is excluded because a write may need a second request, which would change the order.
     pub(super) fn supports_pipelining(self) -> bool {
         self == Self::Redis
     }
@@ -35,8 +35,9 @@ impl ProtocolKind {
 
     /// Whether all keys must be created before puts are measured.
     ///
-    /// In ZooKeeper, creating a znode is a different request from changing it. Opening a session is also a write, and
-    /// this way it completes before the measurement too.
+    /// This is needed for ZooKeeper, where creating a znode is a different request from changing one. It also ensures
+    /// that every session is open before the measurement begins. That matters because opening a session is itself a
+    /// write in ZooKeeper.
     pub(super) fn creates_first(self) -> bool {
         self == Self::ZooKeeper
     }

@@ -73,7 +73,8 @@ impl Protocol for WaitingRedis {
             return Redis.decode(input, out);
         }
 
-        // The put's answer, and then either an error or the numbers of disks that have the put.
+        // Expect two replies. The first is that of `SET`. The second is that of `WAITAOF`: either an error, or an array
+        // of two counts that say how many servers have synced the write.
         let mut rest = input;
         let mut first_error = None;
         let mut missing = 2;

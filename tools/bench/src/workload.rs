@@ -94,7 +94,8 @@ impl Workload {
     }
 }
 
-/// The name of a key. Every request needs one, so this avoids the formatter and the allocator.
+/// The name of the key with this number, such as `bench:00000042`. Every request needs a name, so it is built without
+/// `format!` and without allocating.
 pub(super) fn key_name(key: usize) -> [u8; 14] {
     let mut name = *b"bench:00000000";
     let mut rest = key;

@@ -1,10 +1,10 @@
 //! The part of ZooKeeper's protocol that the load generator needs: sessions, puts, gets and pings,
 //! one at a time on each connection.
 //!
-//! A put is a `setData` for any version, followed by a `create` if the znode does not exist. A
-//! `getData` alone may return stale data, so a get is a `sync` and a `getData`, sent together: the
-//! server first catches up with its leader. ZooKeeper has no stricter read; its leader answers a
-//! `sync` without confirming that it still leads.
+//! A put is a `setData` that accepts any version of the znode, followed by a `create` if the znode does not exist. A
+//! get is a `sync` and a `getData`, sent together. A `getData` alone may return stale data, and the `sync` makes the
+//! server catch up with its leader first. This is ZooKeeper's strictest read. It is still not linearizable, because the
+//! leader answers a `sync` without confirming that it still leads.
 //!
 //! A server of version 3.8.0 may hold a request back until another arrives (ZOOKEEPER-4537). Other
 //! clients ping when they are idle; this one pings when an answer is late.
@@ -30,7 +30,8 @@ const PING_XID: i32 = -2;
 const NO_NODE: i32 = -101;
 const NODE_EXISTS: i32 = -110;
 
-/// For how long a session outlives its last request; servers take up to 40 s.
+/// The requested session timeout: how long the server keeps a session after its last request. Servers accept values of
+/// up to 40 s.
 const SESSION_TIMEOUT_MS: i32 = 30_000;
 /// Matches every version of a znode.
 const ANY_VERSION: i32 = -1;

@@ -1,7 +1,7 @@
 //! The authentication and TLS flags that all tools share.
 //!
-//! A tool often runs in a node's environment, and `oarlock serve` reads variables of the same names. The tool then uses
-//! the node's password, and trusts the node's certificate.
+//! Each flag can also be set by an environment variable, and `oarlock serve` reads variables of the same names. So a
+//! tool that runs in a node's environment, as tools often do, uses that node's password and trusts its certificate.
 
 mod any_node;
 mod connector;
@@ -64,7 +64,7 @@ impl Access {
 
     /// Like [`connector`](Self::connector), for a tool that needs no authentication.
     ///
-    /// It ignores the password, so that a wrong one cannot prevent the user from seeing the cluster's state.
+    /// It ignores the password flags, so that a wrong password cannot prevent the user from seeing the cluster's state.
     pub fn anonymous_connector(&self) -> anyhow::Result<Connector> {
         Connector::new(None, self.tls_files())
     }

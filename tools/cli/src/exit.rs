@@ -19,7 +19,8 @@ pub const UNKNOWN_RESULT: u8 = 5;
 pub const LOCK_LOST: u8 = 6;
 /// `lock`: the lock was not free in time.
 pub const LOCK_TAKEN: u8 = 7;
-/// `health`: all keys are served, but no node may be stopped, or not the given one.
+/// `health`: all keys are served, but it is not safe to stop any node. If the command named a node, it is not safe to
+/// stop that node.
 pub const NO_NODE_TO_SPARE: u8 = 8;
 /// `health`: some keys cannot be read or cannot be written, or a replica's data is wrong.
 pub const KEYS_NOT_SERVED: u8 = 9;

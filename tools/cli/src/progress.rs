@@ -28,8 +28,8 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// The escape sequence that erases a progress line, or nothing if the stream is not a terminal.
-    /// A logger puts this before each message.
+    /// The escape sequence that erases a progress line, or an empty string if the stream is not a terminal. A logger
+    /// prints this sequence before each message, so that the message is not appended to a progress line.
     pub fn erase_sequence(self) -> &'static str {
         if self.is_terminal() { ERASE_ROW } else { "" }
     }
@@ -91,8 +91,9 @@ impl ProgressReporter {
         self.began.elapsed()
     }
 
-    /// For work that advances continuously: shows the line if enough time has passed since the last
-    /// one, so a short run shows nothing. A file does not get the same line twice in a row.
+    /// Reports the progress of work that advances continuously. The line is shown only if enough time has passed since
+    /// the previous line or the start, so a short run shows nothing. The same line is never written to a file or a pipe
+    /// twice in a row.
     pub fn update(&self, line: impl FnOnce() -> String) {
         // If another thread is updating, this update is not needed, and must not wait for a
         // terminal.
@@ -108,8 +109,8 @@ impl ProgressReporter {
         }
     }
 
-    /// For work in `total` steps, of which `done` have ended: a terminal shows every step, and a
-    /// file gets a line for each tenth of the steps.
+    /// Reports the progress of work that consists of `total` steps, of which `done` are complete. On a terminal, `line`
+    /// is shown for every step. In a file or a pipe, a line is printed only after each tenth of the steps.
     pub fn update_step(&self, done: u32, total: u32, line: String) {
         let mut shown = self.shown.lock();
         if self.is_terminal || is_step_line_due(done, total, shown.count) {
@@ -117,7 +118,8 @@ impl ProgressReporter {
         }
     }
 
-    /// Prints a message that stays. On a terminal it replaces the progress line.
+    /// Prints a permanent message, which later progress lines do not overwrite. On a terminal it replaces the current
+    /// progress line.
     pub fn print(&self, message: &str) {
         self.erase();
         self.stream.write(&format!("{message}\n"));
@@ -140,7 +142,8 @@ impl ProgressReporter {
     }
 }
 
-/// The text that replaces the cursor's row by `line`, whose characters are one column wide.
+/// Returns the text that overwrites the terminal's current row with `line`. Every character of `line` is assumed to be
+/// one column wide.
 ///
 /// The line is cut so that it does not wrap: the next redraw erases only one row. The last column
 /// stays empty, because some terminals wrap as soon as it is written.
@@ -149,7 +152,8 @@ fn redraw(line: &str, columns: Option<usize>) -> String {
     ERASE_ROW.chars().chain(line.chars().take(width)).collect()
 }
 
-/// Whether another tenth of the steps has ended since the last of `lines_shown` lines.
+/// Whether another progress line is due in a file or a pipe, after `lines_shown` lines. One line is due for each tenth
+/// of the `total` steps that is complete.
 fn is_step_line_due(done: u32, total: u32, lines_shown: u64) -> bool {
     u64::from(done) * FILE_STEP_LINES >= u64::from(total) * (lines_shown + 1)
 }

@@ -1,4 +1,5 @@
-//! The `--addr` of a tool that asks one node, and may be given several to choose from.
+//! The `--addr` flag of a tool that talks to a single node. The user may list several addresses, and the tool chooses
+//! one that responds.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,8 +22,8 @@ impl AnyNode {
         self.0.iter().map(String::as_str)
     }
 
-    /// Returns the first address at which a node answers, even if it denies access. The last address is the fallback,
-    /// and is not probed.
+    /// Returns the first address at which a node responds, even if the node denies access. If none of the others
+    /// responds, the last address is returned without being tried.
     pub fn choose(&self, connector: &Connector) -> &str {
         let answers = |addr: &&String| {
             let dialled = try_connect(&connector.anonymous().end_options(addr));

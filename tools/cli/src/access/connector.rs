@@ -27,8 +27,8 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Loads the files for `tls`. It takes no password from the environment, so it also suits servers other than
-    /// Oarlock.
+    /// Creates a connector, and loads the certificates and keys that `tls` names. It reads no password from the
+    /// environment, so it can also be used for servers other than Oarlock.
     pub fn new(credentials: Option<Credentials>, tls: Option<TlsFiles>) -> anyhow::Result<Self> {
         Ok(Self { credentials, tls: tls.map(TlsClient::load).transpose()?.map(Arc::new) })
     }
@@ -52,7 +52,8 @@ impl Connector {
         options
     }
 
-    /// Begins to connect to the client address `addr`. Each call on the end may take `call_timeout`.
+    /// Starts connecting to the client address `addr` in the background. Each RPC call on the returned connection times
+    /// out after `call_timeout`.
     pub fn end_to(&self, addr: &str, call_timeout: Duration) -> io::Result<TcpEnd> {
         let mut options = self.end_options(addr);
         options.call_timeout = call_timeout;
@@ -73,8 +74,9 @@ impl Connector {
         Ok(Connection::new(stream, silence_max)?)
     }
 
-    /// Like [`redis_connection`](Self::redis_connection), for a caller that reads and writes by itself.
-    /// `socket` is connected to `addr`. Each step may take `timeout`; the stream itself has no time-out.
+    /// Like [`redis_connection`](Self::redis_connection), but returns the raw stream, for a caller that does its own
+    /// I/O. `socket` must already be connected to `addr`. The TLS handshake and `AUTH` may each take up to `timeout`.
+    /// The returned stream has no timeout.
     pub fn redis_stream_over(
         &self,
         socket: TcpStream,

@@ -10,11 +10,13 @@ use crate::secret::read_password;
 
 pub const USER_VARIABLE: &str = "OARLOCK_USER";
 
-/// The password has no flag, because every user of a machine can read a command line.
+/// The environment variable that holds the password. There is no flag for the password itself, because every user of a
+/// machine can read a process's command line.
 const PASSWORD_VARIABLE: &str = "OARLOCK_PASSWORD";
 
-/// The credentials of `user`. The password comes from `own_file`, or else from `OARLOCK_PASSWORD`, or
-/// else from `node_file`, which may be meant for a node.
+/// Returns the credentials of `user`. The password is taken from the first of these that is set: `own_file`, the
+/// variable `OARLOCK_PASSWORD`, and `node_file`. `own_file` is a password file that was named for this tool.
+/// `node_file` comes last because it may have been inherited from a node's environment.
 pub fn credentials(
     user: Option<&str>,
     own_file: Option<&Path>,

@@ -68,7 +68,7 @@ impl Connection {
         Ok(String::from_utf8_lossy(line.trim_ascii_end()).into_owned())
     }
 
-    /// The bytes that the server sends, for a payload that is too large to be held in memory.
+    /// The raw input from the server. It lets the caller stream a payload that is too large to be held in memory.
     pub fn input(&mut self) -> &mut BufReader<Stream> {
         &mut self.0
     }

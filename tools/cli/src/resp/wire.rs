@@ -38,7 +38,8 @@ impl Command {
         &self.0
     }
 
-    /// The first word, which follows the lines with the number of words and with its length.
+    /// The command's name. In the RESP encoding it is the third line, after the number of words and the length of the
+    /// name.
     pub fn name(&self) -> &[u8] {
         self.bytes().split(|byte| *byte == b'\n').nth(2).unwrap_or_default().trim_ascii_end()
     }

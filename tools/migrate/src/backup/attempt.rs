@@ -1,5 +1,5 @@
-//! One run of `oarlock backup`, `export` or `restore`. If a signal interrupts it, its temporary files are deleted, and
-//! the node's backup state is released.
+//! One run of `oarlock backup`, `export` or `restore`. If a signal interrupts the run, its temporary files are deleted,
+//! and the node that it was copying is told that the backup is over.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -23,8 +23,9 @@ pub struct Attempt {
 impl Attempt {
     /// Builds a file or directory in a temporary place, and renames it to its destination on success.
     ///
-    /// `begin` creates the temporary directory, which knows the destination. `build` returns the path that it has
-    /// created there, and its own result.
+    /// `begin` creates the temporary directory, and returns a handle that also records the destination. `build` creates
+    /// the file or directory inside the temporary directory. It returns the path of what it has created, and a result
+    /// that this function passes on.
     pub fn run<T>(
         begin: impl FnOnce() -> Result<Incomplete, backup::Error>,
         build: impl FnOnce(&Self) -> anyhow::Result<(PathBuf, T)>,
@@ -49,8 +50,8 @@ impl Attempt {
         let incomplete = begin().map_err(|error| for_tool(error.into()))?;
         let attempt = Self { incomplete, node: OnceLock::new() };
 
-        // After a signal, the listener ends the process before the scope can return. So the error that the cleanup
-        // causes in `build` is never shown.
+        // After a signal, the listener thread deletes the temporary files, which may make `build` fail. The user never
+        // sees that error, because the listener terminates the process before this scope can return.
         let outcome = Thread::scope(|scope| {
             let _listening = Listening(requests.handle());
             let listen = || requests.forever().for_each(|signal| attempt.abandon(signal));
@@ -83,7 +84,8 @@ impl Drop for Listening {
     }
 }
 
-/// Rewords a storage engine `error` for the user of a tool, where no node is running on the files.
+/// Rewords an `error` of the storage engine for the user of a command-line tool. The original message assumes that a
+/// node is running on the files.
 pub fn for_tool(error: anyhow::Error) -> anyhow::Error {
     disk_error::for_tool(error.as_ref()).map_or(error, anyhow::Error::msg)
 }

@@ -11,7 +11,8 @@ use oarlock_shards::{GroupId, Slots};
 use oarlock_storage::DiskPersister;
 use oarlock_storage::inspect::{Salvage, Scratch};
 
-/// A replay keeps changes in memory up to the memory limit divided by this, and at most [`REPLAY_BYTES_MAX`].
+/// Limits the memory for the changes that accumulate while a backup's log is replayed. They may take the process's
+/// memory limit divided by this number, and at most [`REPLAY_BYTES_MAX`].
 ///
 /// The remaining memory is for the log segments being read, and for the largest command.
 const MEMORY_PER_REPLAY_BYTE: u64 = 8;
@@ -22,14 +23,15 @@ const REPLAY_BYTES_MAX: u64 = 256 << 20;
 #[error("{0}")]
 pub struct MissingGroups(String);
 
-/// Creates scratch space next to `path`, to which a replay spills the changes that exceed its memory.
+/// Creates temporary storage next to `path`. While a backup's log is replayed, the changes that do not fit into memory
+/// are written there.
 pub fn scratch_beside(path: &Path) -> Arc<Scratch> {
     let memory_bytes_max = (memory::limit().bytes / MEMORY_PER_REPLAY_BYTE).min(REPLAY_BYTES_MAX);
     Arc::new(Scratch::beside(path, memory_bytes_max))
 }
 
-/// The groups of the backup whose first group is `first`, with their slots. Fails with
-/// [`MissingGroups`] if the backup lacks one.
+/// Returns the Raft groups that a backup should contain, each with its slots. `first` is the backup's copy of group 1,
+/// which stores the list of groups. Fails with [`MissingGroups`] if the directory of a group is missing.
 pub fn read_groups(
     first: &Salvage,
     scratch: &Arc<Scratch>,

@@ -55,7 +55,8 @@ impl NodeArgs {
         })
     }
 
-    /// Lets `make` copy the node. It gets the cluster's id, and a function that shows progress.
+    /// Connects to the node, and calls `make` to copy its data. `make` gets the connection, the cluster's id, and a
+    /// function that shows progress. Returns the result of `make` and a description of the backup.
     fn copy<T>(
         &self,
         attempt: &Attempt,

@@ -1,11 +1,14 @@
 //! Tracks the import's connections that may have unacknowledged writes.
 //!
 //! A node that was frozen or partitioned executes such writes when it recovers. If the import had finished by then,
-//! they would overwrite newer writes of clients. So each connection gets a name, and a file in the state directory
-//! before its first write. The file is deleted when the import closes the connection after reading all replies. Any
-//! other connection is *abandoned*, including those of an import that was killed.
+//! they would overwrite newer writes of clients.
 //!
-//! An import succeeds only after `closing` has shown that every abandoned connection is closed at its node.
+//! So each connection gets a unique name. Before its first write, the import records the connection in a file in its
+//! state directory. The file is deleted when the import has read all replies and closes the connection. A connection
+//! that ends in any other way is *abandoned*. That includes the connections of an import that was killed.
+//!
+//! An import succeeds only after the module `closing` has confirmed that every abandoned connection is closed at its
+//! node.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -41,7 +44,9 @@ pub(super) struct Abandoned {
 
 #[derive(Default)]
 struct State {
-    /// The sockets of this process stay open, so that a node finishes the commands before it drops the connection.
+    /// The abandoned connections that are not yet confirmed closed, oldest first. Those of this process keep their
+    /// socket open, so that the node finishes their commands before it drops the connection. Those of an earlier import
+    /// have no socket.
     open: Vec<(NamedConnection, Option<TcpStream>)>,
     has_any_ended: bool,
 }
@@ -79,7 +84,8 @@ impl Abandoned {
     }
 
     fn remove_record(&self, name: &str) {
-        // If this fails, the next import merely asks the node about the connection.
+        // Ignore errors. If the file remains, the next import only asks the node needlessly whether the connection is
+        // closed.
         _ = fs::remove_file(self.dir.join(name));
     }
 
@@ -107,8 +113,8 @@ impl Abandoned {
         state.has_any_ended = true;
     }
 
-    /// Whether an abandoned connection was confirmed closed since the previous call. Its writes may have been executed
-    /// after a comparison of the keys.
+    /// Whether an abandoned connection was confirmed closed since the previous call. If so, its last writes may have
+    /// been executed after their keys were compared with the source, so that comparison is no longer valid.
     pub(super) fn take_has_any_ended(&self) -> bool {
         std::mem::take(&mut self.state.lock().has_any_ended)
     }

@@ -1,7 +1,7 @@
 //! Sends the commands for many small keys in batches, on several connections at once.
 //!
-//! The thread that reads the files fills the batches. Each worker thread sends one at a time, so the
-//! cluster always has the next one while it commits the last.
+//! The thread that reads the RDB files fills the batches. Each of several worker threads sends one batch at a time, so
+//! the cluster already has the next batch while it commits the previous one.
 
 use std::collections::BTreeSet;
 
@@ -38,13 +38,15 @@ pub(super) struct Batches<'a, T> {
 
 #[derive(Default)]
 struct Shared {
-    /// The number of the first key of each batch that is not done.
+    /// The batches that have been started and not completed. Each is identified by the sequence number of its first
+    /// key.
     open: Mutex<BTreeSet<u64>>,
     /// Why a worker has given up.
     failure: Mutex<Option<anyhow::Error>>,
 }
 
-/// Lets `fill` add keys, and calls `work` with each batch and its database. Returns when all are done.
+/// Calls `fill`, which adds keys to the batches. Worker threads call `work` for each batch, with the number of the
+/// batch's database. Returns when all batches are done.
 pub(super) fn run<T: Send>(
     target: &Target,
     fill: impl FnOnce(&mut Batches<'_, T>) -> anyhow::Result<()>,
@@ -56,8 +58,8 @@ pub(super) fn run<T: Send>(
         let mut session = target.session();
         for mut batch in queue.iter().filter(|_| shared.failure.lock().is_none()) {
             let first = batch[0].number;
-            // Sort by slot. A node executes a connection's commands in order, so every switch to another group would
-            // wait.
+            // Sort the keys by slot, so that keys of the same Raft group are adjacent. A node executes a connection's
+            // commands in order, so it waits for the earlier commands whenever the next one goes to another group.
             batch.sort_by_cached_key(|item| key_slot(&item.record.key));
             match work(&mut session, batch[0].record.db, batch) {
                 Ok(()) => _ = shared.open.lock().remove(&first),
@@ -105,7 +107,7 @@ impl<T> Batches<'_, T> {
         Ok(())
     }
 
-    /// The number of the first key that was added and is not done.
+    /// The sequence number of the first key in the oldest batch that has not been completed.
     pub(super) fn first_open(&self) -> Option<u64> {
         self.shared.open.lock().first().copied()
     }

@@ -12,7 +12,8 @@ use super::files::Reader;
 use super::report::Report;
 use super::target::Target;
 
-/// The safety factor for collections: a sorted set of short elements takes about this many times their bytes.
+/// The safety factor by which the size of collections is multiplied. A sorted set of short elements takes about this
+/// many times the raw size of its elements.
 const COLLECTION_FACTOR: u64 = 3;
 
 pub(super) struct SizeEstimate {
@@ -115,7 +116,8 @@ fn len_of(part: Part<'_>) -> usize {
     match part {
         Part::Bytes(bytes) => bytes.len(),
         Part::Field(field, value) => field.len() + value.len(),
-        // The field and its expiry time are also stored in each of the two expiry trees.
+        // An expiring field also has an entry in each of two indexes of expiry times. Each entry holds the field's name
+        // and its expiry time.
         Part::ExpiringField(field, value, time) => {
             3 * field.len() + value.len() + 2 * size_of_val(&time)
         }

@@ -1,7 +1,9 @@
-//! Determines whether abandoned connections are closed at their node, so that their writes can no longer be executed.
+//! Determines whether abandoned connections are closed at their node, so that their writes can no longer be executed. A
+//! connection is *abandoned* if the import stopped using it while it had unacknowledged writes.
 //!
-//! That is the case if the node confirms it, if its process is dead, or if it has left the cluster. It is not enough
-//! that the import's own socket is closed, because a proxy or a timeout can close it while the node is frozen.
+//! A connection counts as closed if the node confirms that, if the node's process is dead, or if the node has left the
+//! cluster. It is not enough that the import's own socket is closed, because a proxy or a timeout can close that socket
+//! while the node is frozen.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind::{ConnectionRefused, ConnectionReset};
@@ -18,7 +20,8 @@ use oarlock_server::admin::writes::{CLOSE_CONNECTIONS, ConnectionNames};
 
 use super::abandoned::Node;
 
-/// A node waits two seconds for its peers before it reports its status.
+/// The timeout for a request for the cluster's status. It must exceed the two seconds that a node waits for its peers
+/// before it replies.
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long to wait for a connection to be refused, which takes one round trip.
@@ -41,16 +44,17 @@ pub(super) fn have_ended(
 
     let is_silent = member.is_none_or(|member| member.status.is_none());
     if is_silent {
-        // Every address must refuse. One refusal may come from a firewall, and a load balancer at another address may
-        // bypass a frozen node.
+        // The node does not respond to its peers. Treat its process as dead only if connections are refused at all of
+        // its addresses. A single refusal may come from a firewall, or from a load balancer that bypasses a frozen
+        // node.
         addrs.iter().all(|addr| refuses(addr))
     } else {
         addrs.iter().any(|addr| confirms(connector, addr, node, names))
     }
 }
 
-/// Whether the client ids of the node at `addr` are distinct from those of other nodes, as in all versions that support
-/// feature level 3.
+/// Whether the node at `addr` assigns client ids that no other node uses, so that a client id identifies the node. All
+/// releases that support feature level 3 do that.
 pub(super) fn has_own_client_ids(connector: &Connector, addr: &str) -> anyhow::Result<bool> {
     let end = TcpEnd::connect(connector.end_options(addr))?;
     let deadline = Instant::now() + STATUS_TIMEOUT;
@@ -58,7 +62,8 @@ pub(super) fn has_own_client_ids(connector: &Connector, addr: &str) -> anyhow::R
 
     let mut levels = ask_levels()?;
     if levels.is_none() {
-        // Version 0.1 lacks the call: it fails at once there, even on a connection that has just worked.
+        // No reply may mean that the node runs version 0.1, which lacks this call. To rule out a network failure, check
+        // that the connection works, and ask again. On version 0.1 the call then fails at once instead of timing out.
         let is_connected = messages::ask_status(&end, deadline)?.is_some();
         levels = ask_levels()?;
         ensure!(is_connected && Instant::now() < deadline, "the node did not report its version");
@@ -85,7 +90,8 @@ fn confirms(connector: &Connector, addr: &str, node: &Node, names: &[String]) ->
     }
 }
 
-/// Whether no process listens at `addr`. A proxy shows that by closing a new connection immediately.
+/// Whether no process listens at `addr`. That is the case if a connection is refused. It is also the case if a new
+/// connection is closed immediately, which is what a proxy does when the server behind it is down.
 fn refuses(addr: &str) -> bool {
     let is_refused = |addr| {
         let read = TcpStream::connect_timeout(&addr, REFUSAL_TIMEOUT).and_then(|mut socket| {

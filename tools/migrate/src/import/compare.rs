@@ -1,7 +1,8 @@
 //! Reads every imported key back, and compares it with the RDB file and, if the source is running, with the source.
 //!
-//! A small key is read with `DUMP`, and both values are reduced to a digest that does not depend on their encodings. A
-//! large key is read in the same pieces in which it was written.
+//! A small key is read with `DUMP`. Its value in the cluster and its value in the file are each reduced to a digest
+//! that does not depend on the encoding, and the digests are compared. A large key is read back in the same pieces in
+//! which it was written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -21,7 +22,8 @@ use super::server::SourceSession;
 use super::source::Source;
 use super::target::{Session, Target};
 
-/// The cluster's Unix time follows the wall clocks of its nodes, which may differ by this much.
+/// The tolerance for comparing expiry times. The cluster's time is derived from the wall clocks of its nodes, which may
+/// differ by this much.
 const CLOCK_ERROR_MILLIS: u64 = 2000;
 
 const VALUE_DIFFERS: &str = "it has another value";
@@ -75,7 +77,9 @@ fn compare_small(
     Ok(())
 }
 
-/// Reports a key, given the reply to a `PEXPIRETIME` that was sent after its value was read.
+/// Records in `report` whether the key of `record` is the same in the cluster, differs, or has expired. `is_value_same`
+/// is the result of comparing its value. `expiry` is the cluster's reply to a `PEXPIRETIME` that was sent after the
+/// value was read.
 fn judge(record: &KeyRecord, is_value_same: bool, expiry: &Reply, report: &Report<'_>) {
     const NO_KEY: Reply = Reply::Integer(-2);
 
@@ -127,7 +131,8 @@ struct Digest {
     in_order: DefaultHasher,
     /// The sum of the parts' hashes.
     sum: u64,
-    /// The hashes of the last group and consumer, to which the following parts belong.
+    /// The hashes of the stream's most recent consumer group and consumer. The consumers and pending entries that
+    /// follow in the RDB file belong to them, so their hashes include these.
     group: u64,
     consumer: u64,
     expiring: BTreeMap<u64, u64>,
@@ -231,8 +236,8 @@ fn is_large_same(
 
 /// Compares the expiring fields of a large hash. Returns `None` if one differs.
 ///
-/// Otherwise returns the range of how many of them the hash may have had just before this call, since fields can expire
-/// at any moment.
+/// Otherwise returns a lower and an upper bound for the number of expiring fields that the hash had in the cluster just
+/// before this call. The exact number is not known, because fields can expire at any moment.
 fn count_expiring_fields(
     session: &mut Session<'_>,
     reader: &mut Reader,
@@ -307,7 +312,8 @@ fn has_elements(
     Ok(reply.items().len() == elements.len() && elements.iter().zip(reply.items()).all(is_same))
 }
 
-/// The keys whose values differ between the running `source` and the cluster. One that has expired does not count.
+/// Returns the keys whose values differ between the running `source` and the cluster. A key that has expired at the
+/// source, or is about to, is not included.
 pub(super) fn with_source(
     source: &Source,
     target: &Target,

@@ -13,7 +13,8 @@ use super::{append_only, sizes};
 
 pub(super) type Reader = RdbReader<File>;
 
-/// A larger collection is written in pieces, so that no single command keeps the store busy for long.
+/// The largest collection that is written with a single `RESTORE`. A larger one is written in pieces, so that no single
+/// command keeps the store busy for long.
 const RESTORE_BYTES_MAX: u64 = 1 << 20;
 
 /// RDB files that have been read completely and verified.

@@ -1,9 +1,11 @@
 //! Writes one large collection, piece by piece.
 //!
-//! `RPUSH` must not take effect twice, but a command whose reply was lost may still be executed later. So each piece is
-//! a transaction under `WATCH`, and is sent only if the collection's length equals the number of elements before the
-//! piece. There may be several attempts at one piece, from this process or from one that was killed. The first that
-//! takes effect changes the watched key, which aborts all others.
+//! A command such as `RPUSH` must not take effect twice, but a command whose reply was lost may still be executed
+//! later. So each piece is written in a transaction that `WATCH`es the key. The transaction is sent only if the
+//! collection's length equals the number of elements before the piece.
+//!
+//! There may be several attempts to write one piece, from this process or from one that was killed. The first attempt
+//! that takes effect changes the watched key, which aborts all others.
 
 use anyhow::bail;
 use oarlock_cli::progress::{ProgressReporter, clock};
@@ -17,8 +19,8 @@ use super::pieces::{self, Element, ExpiringField, Piece, commands_for};
 use super::report::name_of;
 use super::target::{Session, passing_error};
 
-/// The allowance for a command's protocol overhead. It counts towards a command's size limit, which is twice the
-/// longest value.
+/// The number of bytes to allow for a command's name and protocol framing, when checking that the command fits into the
+/// cluster's size limit. That limit is twice the maximum size of a value.
 const FRAME_BYTES: usize = 1024;
 
 /// The number of `XCLAIM` commands for pending entries that are sent together.
@@ -121,7 +123,8 @@ impl LargeKey<'_, '_> {
 
     fn append(&mut self, before: u64, elements: &[Element]) -> anyhow::Result<()> {
         let key = self.record.key.as_slice();
-        // Only an element that is alone in its piece can be so long.
+        // Refuse the key if one element exceeds the size limit of a command. Checking the first element is enough,
+        // because such a long element is always alone in its piece.
         let bytes_max = 2 * self.record.value_bytes_max;
         if FRAME_BYTES + key.len() + elements[0].iter().map(Vec::len).sum::<usize>() > bytes_max {
             let mib = bytes_max >> 20;
@@ -142,8 +145,8 @@ impl LargeKey<'_, '_> {
 
     /// Executes `commands` as one transaction.
     ///
-    /// If `lengths` is given, the commands change the collection's length from the first value to the second, and take
-    /// effect exactly once.
+    /// If `lengths` is given, it holds the collection's length before and after the commands. A retry uses the current
+    /// length to tell whether the commands have already been executed, so they take effect exactly once.
     fn transact(
         &mut self,
         lengths: Option<(u64, u64)>,
@@ -202,7 +205,8 @@ fn refuse_on_error(replies: &[Reply]) -> anyhow::Result<()> {
         .map_or(Ok(()), |error| Err(Refused(error.to_owned()).into()))
 }
 
-/// The commands for what follows a stream's entries, and is not in its [`StreamHead`].
+/// Collects the commands that complete a stream after its entries have been added. These are an `XSETID` for the
+/// stream's counters, and an `XCLAIM` for each pending entry that did not fit into the [`StreamHead`].
 #[derive(Default)]
 struct StreamTail {
     commands: Vec<Command>,

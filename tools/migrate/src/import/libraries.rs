@@ -32,7 +32,8 @@ pub(super) fn load(
 
 /// Reports the libraries of `files` that [`load`] would leave out.
 ///
-/// It loads them into a temporary in-memory store, after the cluster's own libraries if the user may list those.
+/// The cluster is not changed. The libraries are loaded into a temporary in-memory store instead. To detect conflicts,
+/// the cluster's existing libraries are loaded there first, if the user has permission to list them.
 pub(super) fn check(
     files: &Files,
     target: &Target,
@@ -107,7 +108,8 @@ pub(super) fn follow(
     Ok(())
 }
 
-/// Names the libraries of the `source` that the cluster does not have, as when an earlier run has left them out.
+/// Reports each function library of the `source` that the cluster does not have. That can happen if an earlier run of
+/// the import has left the library out.
 pub(super) fn compare(
     source: &Server<'_>,
     target: &Target,

@@ -1,6 +1,7 @@
 //! Compares the keys of a running source with those of the cluster, by sending the same read commands to both.
 //!
-//! No RDB code is involved, so a bug in that code cannot hide its own effects.
+//! This comparison does not use the code that reads and writes RDB files. So it also detects errors that a bug in that
+//! code has caused.
 
 mod expiring_fields;
 
@@ -18,7 +19,8 @@ use super::time::{NO_KEY, UnixClock};
 const KEYS_MAX: usize = 1000;
 const PAGE_LEN_MAX: u64 = 1000;
 
-/// The approximate number of keys in a sample. A sample reads only values of up to `SAMPLE_BYTES_MAX`.
+/// The approximate number of keys that a spot check (`Depth::Sample`) compares. A spot check reads only values of up to
+/// `SAMPLE_BYTES_MAX` bytes.
 const SAMPLE_KEYS: usize = 200;
 const SAMPLE_BYTES_MAX: u64 = 16 << 10;
 
@@ -57,8 +59,9 @@ pub(super) struct Comparison<'a> {
     pub(super) clock: Option<UnixClock>,
     /// The keys that have differed so far.
     pub(super) different: BTreeSet<Key>,
-    /// The databases in which the source has ever had expiring fields. A database stays listed, because the cluster may
-    /// keep the last such field slightly longer than the source.
+    /// The databases in which the source has had expiring hash fields at any time during the comparison. A database is
+    /// never removed from this set, because its last such field may expire slightly later in the cluster than in the
+    /// source.
     pub(super) with_expiring_fields: BTreeSet<u64>,
 }
 
@@ -87,7 +90,8 @@ impl Kind {
         })
     }
 
-    /// The command that reads the elements or bytes from `first` to `last`. Of a set or a hash it reads all.
+    /// Builds the command that reads the elements of `key` from index `first` to `last`, or its bytes if it is a
+    /// string. For a set or a hash, the command reads all elements.
     fn page(self, key: &[u8], (first, last): (u64, u64)) -> Command {
         let range = format!("{first} {last}");
         match self {
@@ -121,7 +125,8 @@ impl Kind {
     }
 }
 
-/// The command with the words of `name`, then `names`, which may be any bytes, and then the words of `rest`.
+/// Builds a command from three parts, in this order: the words of `name`, the arguments in `names`, and the words of
+/// `rest`. `name` and `rest` are split at whitespace. The arguments in `names` may contain any bytes.
 fn command(name: &str, names: &[&[u8]], rest: &str) -> Command {
     let [name, rest] = [name, rest].map(|text| text.split_whitespace().map(str::as_bytes));
     Command::new(&name.chain(names.iter().copied()).chain(rest).collect::<Vec<_>>())
@@ -132,7 +137,8 @@ fn text_of(reply: &Reply) -> &str {
 }
 
 impl Comparison<'_> {
-    /// Compares all keys that one `side` has in `db`. For the cluster's keys, it only checks that the source has them.
+    /// Scans all keys that one `side` has in `db`, and compares them with the other side. When the cluster is scanned,
+    /// a key that also exists in the source is skipped, because the scan of the source compares it.
     ///
     /// `on_page` gets the number of keys in each page, and can stop the comparison by returning an error.
     pub(super) fn all_of(
@@ -150,7 +156,8 @@ impl Comparison<'_> {
         }
     }
 
-    /// Compares the keys at the `cursor` of one `side`, and advances that. Returns their number.
+    /// Runs one `SCAN` from `cursor` on one `side`, compares the keys that it returns, and advances `cursor`. Returns
+    /// the number of scanned keys.
     pub(super) fn page(
         &mut self,
         side: Side,
@@ -190,11 +197,13 @@ impl Comparison<'_> {
         mut keys: Vec<&[u8]>,
         depth: Depth,
     ) -> anyhow::Result<()> {
-        // Sort by slot. A node executes a connection's commands in order, so every switch to another group would wait.
+        // Sort the keys by slot, so that keys of the same Raft group are adjacent. A node executes a connection's
+        // commands in order, so it waits for the earlier commands whenever the next one goes to another group.
         keys.sort_by_cached_key(|key| key_slot(key));
         for keys in keys.chunks(KEYS_MAX) {
             let mut different = match self.differing_values(db, keys, PAGE_LEN_MAX, depth) {
-                // A page was too large, because some elements are far above their key's average. Read one at a time.
+                // The cluster refused a read, probably because its reply was too large. That happens if some elements
+                // are much larger than the average of their collection. Retry with one element per read.
                 Err(error) if error.is::<Refused>() => self.differing_values(db, keys, 1, depth)?,
                 compared => compared?,
             };
@@ -203,8 +212,9 @@ impl Comparison<'_> {
                     self.ask_both(db, keys.iter().map(|key| command("PEXPIRETIME", &[key], "")))?;
                 for (&key, expiries) in keys.iter().zip(&expiries) {
                     let time_count = expiries.iter().filter_map(Reply::count).count();
-                    // The value comparison has already shown whether both sides have the key. A hash disappears when
-                    // its last field expires.
+                    // Tolerate two kinds of difference. First, a key may be missing on one side, because a hash
+                    // disappears when its last field expires. The comparison of the values has already judged that
+                    // case. Second, a sample accepts any two expiry times.
                     let may_differ = (self.with_expiring_fields.contains(&db)
                         && expiries.contains(&NO_KEY))
                         || (depth == Depth::Sample && time_count == expiries.len());
@@ -250,7 +260,8 @@ impl Comparison<'_> {
         Ok(different)
     }
 
-    /// Compares keys that have the same kind at both sides. Each comes with the result of [`Kind::named`].
+    /// Compares the values of keys that have the same type in the source and the cluster, and returns the keys that
+    /// differ. Each key in `present` comes with its type and its length command, from [`Kind::named`].
     fn differing_contents<'k>(
         &mut self,
         db: u64,
@@ -373,7 +384,9 @@ impl Comparison<'_> {
         Ok(is_same)
     }
 
-    /// Compares the first two items of each row that `page` reads. The first is an id.
+    /// Whether a paginated read, such as `XRANGE` or `XPENDING`, returns the same rows from the source and the cluster.
+    /// `page` builds the command for a given start id. Only the first two items of each row are compared. The first is
+    /// the entry's id, from which the next page continues.
     fn are_rows_same(
         &mut self,
         db: u64,

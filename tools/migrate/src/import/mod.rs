@@ -100,7 +100,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     imported
 }
 
-/// Finds the cluster, locks the state directory, and closes the connections that an earlier import has left.
+/// Prepares an import. It finds the cluster and locks the state directory. It also asks the nodes to close any
+/// connections on which an earlier import left unacknowledged writes.
 fn open(args: &Args) -> anyhow::Result<(Target, StateDir)> {
     let connector = args.servers.access.connector()?;
     let target = Target::find(connector, args.servers.addrs(), args.timeout, &args.state_dir)?;
@@ -132,7 +133,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     if args.follow {
         return follow::run(&source, &target, state, (args.timeout, args.replace), progress);
     }
-    // Ask now, because the source may be stopped once it has been copied.
+    // Find out now whether the source is a standalone server, because the user may stop it once it has been copied.
     let is_single_server = earlier.is_none() && single::is_single_server(&source);
     let unix_clock = target.clock()?;
     let (files, write_counts) =
@@ -210,8 +211,8 @@ fn warn_of_later_writes(check: SourceCheck, old_copy_at: Option<&str>) {
     }
 }
 
-/// The outcome of the comparison with a running source, which is the only check that is independent of the copying
-/// code.
+/// The outcome of comparing the cluster with a running source. This is the only check that does not rely on the RDB
+/// code that also copied the keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SourceCheck {
     Compared,
@@ -256,7 +257,8 @@ fn check(source: &Source, files: &Files, report: &Report<'_>) -> anyhow::Result<
     Ok(demand)
 }
 
-/// Returns the verified files for a new import, or for the `earlier` one that is being resumed.
+/// Reads and verifies the RDB files to import. For a new import, a running source is first copied into files. When the
+/// `earlier` import is resumed, its files are reused, and must not have changed.
 fn read(
     source: &Source,
     (state, earlier): (&StateDir, Option<&Bookmark>),

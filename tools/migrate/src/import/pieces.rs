@@ -9,8 +9,9 @@ use super::files::Reader;
 const WORDS_MAX: usize = 16_384;
 const BYTES_MAX: usize = 1 << 20;
 
-/// One element, as the words that add it: a member; a field and its value; a score and its member; or
-/// an entry's id, fields and values.
+/// One element of a collection, as the arguments of the command that adds it. For a list or a set, that is the member.
+/// For a hash it is the field and its value, and for a sorted set the score and the member. For a stream it is the
+/// entry's id, followed by its fields and values.
 pub(super) type Element = Vec<Vec<u8>>;
 
 pub(super) enum Piece<'a> {
@@ -27,11 +28,13 @@ pub(super) fn for_each(
     record: &KeyRecord,
     mut take: impl FnMut(Piece<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<u64> {
-    // Each entry of a stream needs a command of its own, with the key.
+    // Each entry of a stream needs its own `XADD`, which repeats the key. So count the key's length once for each
+    // entry.
     let bytes_per_element = if record.kind() == Some(Kind::Stream) { record.key.len() } else { 0 };
     let mut filling = Filling::default();
     reader.visit(record, |part| {
-        // Skip expiring fields. Their expiry would change the length, which is used to apply each piece exactly once.
+        // Skip hash fields that have an expiry time. The import checks the collection's length to write each piece
+        // exactly once, and a field that expired would change that length.
         if matches!(part, Part::ExpiringField(..)) {
             return Ok(());
         }

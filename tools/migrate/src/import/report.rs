@@ -15,7 +15,7 @@ use super::time::UnixClock;
 /// A longer key is shown by its beginning.
 const KEY_BYTES_SHOWN: usize = 200;
 
-/// Any thread may add to it.
+/// Collects and prints the outcome for the keys of an import. Any thread may add to it.
 pub(super) struct Report<'a> {
     pub(super) progress: &'a ProgressReporter,
     /// Tells which keys count as expired.
@@ -25,7 +25,8 @@ pub(super) struct Report<'a> {
     counts: Mutex<Counts>,
     /// The keys that the cluster has refused, by their numbers.
     refused: Mutex<BTreeSet<u64>>,
-    /// The databases and names of the keys that are left out, unless their whole database is.
+    /// The database and name of each key that was not imported. Keys of a database that the cluster lacks altogether
+    /// are not listed.
     left_out: Mutex<BTreeSet<(u64, Vec<u8>)>>,
 }
 
@@ -58,7 +59,8 @@ impl<'a> Report<'a> {
         *self.counts.lock()
     }
 
-    /// Why the cluster cannot hold a key, as far as the file tells.
+    /// Returns the reason why the cluster cannot store the key of `record`, or `None` if the RDB file shows no such
+    /// reason. The cluster may still refuse the key when it is written.
     pub(super) fn obstacle(
         &self,
         reader: &mut Reader,
@@ -114,7 +116,8 @@ impl<'a> Report<'a> {
         !self.missing_databases.contains_key(&db)
     }
 
-    /// Notes that the running source has another value for `key`, unless that is left out.
+    /// Records and prints that `key` has a different value in the running source than in the cluster. Does nothing if
+    /// the key was already reported as not imported.
     pub(super) fn differs_from_source(&self, key: &(u64, Vec<u8>)) {
         if !self.left_out.lock().contains(key) {
             let mut counts = self.counts.lock();

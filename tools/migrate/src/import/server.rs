@@ -1,7 +1,8 @@
 //! Copies a running Redis or Valkey into RDB files, one for each master.
 //!
-//! The import then has one code path for all sources, and can resume without contacting the source again. `SYNC` gives
-//! a point-in-time snapshot. A server that refuses `SYNC` is read key by key.
+//! With these files, the import has one code path for all sources, and can resume without contacting the source again.
+//! The copy is requested with `SYNC`, which gives a point-in-time snapshot. A server that refuses `SYNC` is read key by
+//! key.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -18,7 +19,8 @@ use oarlock_server::admin::retry::Retry;
 
 use super::time::UnixClock;
 
-/// A server that prepares a snapshot sends a line break every second.
+/// How long the source may send nothing before it counts as lost. This also applies while it prepares a snapshot,
+/// because it sends a line break every second during that time.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The number of keys dumped at once, whose payloads the source has to buffer for this client.
@@ -54,8 +56,9 @@ impl From<io::Error> for SourceLost {
 pub(super) struct SourceSession(pub(super) Connection);
 
 impl SourceSession {
-    /// Executes `commands` in `db`. The only errors left among the replies are those that mean that a key has changed
-    /// since an earlier command.
+    /// Executes `commands` in `db`, and returns their replies. An error reply makes the whole call fail, unless it only
+    /// shows that a key has changed since an earlier command, as `WRONGTYPE` does. Such errors are returned among the
+    /// replies.
     pub(super) fn execute(&mut self, db: u64, commands: &[Command]) -> anyhow::Result<Vec<Reply>> {
         if commands.is_empty() {
             return Ok(Vec::new());
@@ -81,7 +84,8 @@ impl SourceSession {
         Ok(replies)
     }
 
-    /// Like [`info`](Self::info) for the server's state and its offset, and calls `on_silence` if that takes longer than `time`.
+    /// Like [`info`](Self::info), for the sections `server` and `replication`. If no reply arrives within `time`, it
+    /// calls `on_silence` and keeps waiting.
     pub(super) fn watched_info(
         &mut self,
         time: Duration,
@@ -103,7 +107,8 @@ impl SourceSession {
         input.get_ref().socket().set_read_timeout(silence_max)?;
 
         let reply = self.0.reply().map_err(SourceLost::from)?;
-        // A source that runs a script replies with an error, which `info` waits out.
+        // A source that is running a long script replies with a `BUSY` error. Fall back to `info`, which retries until
+        // the script has finished.
         if reply.error().is_some() { self.info(SECTIONS) } else { Ok(Info::from_reply(&reply)) }
     }
 
@@ -259,8 +264,8 @@ impl<'a> Server<'a> {
         match reply.with_context(|| format!("no answer from {addr}; does it need rediss://?"))? {
             text @ Reply::Bulk(_) => {
                 let info = Info::from_reply(&text);
-                // Otherwise reads would make every key look recently used. An error reply is ignored, because the user
-                // may lack the permission.
+                // Turn on `NO-TOUCH`, so that the import's reads do not make every key look recently used to the
+                // source's eviction policy. An error reply is ignored, because the user may lack the permission.
                 if info.version() >= Some((7, 2)) {
                     connection.ask("CLIENT NO-TOUCH ON")?;
                 }
@@ -278,7 +283,8 @@ impl<'a> Server<'a> {
         self.connect().ok()?.1.get("rdb_changes_since_last_save")?.parse().ok()
     }
 
-    /// Writes the server's keys to `file`. It may leave out the databases other than `only_db`.
+    /// Writes the server's keys to `file` in the RDB format. If `only_db` is given, the file may still contain other
+    /// databases, because a snapshot always has all of them.
     pub(super) fn copy(
         &self,
         file: &File,
@@ -322,7 +328,9 @@ impl<'a> Server<'a> {
         Ok(writer.finish().map(drop)?)
     }
 
-    /// Copies the snapshot that `line` announces: with its length, or with the mark at its end.
+    /// Receives a snapshot from `connection` into `file`. `line` is the header that the server sent before the
+    /// snapshot. It gives either the snapshot's length, or `EOF:` and a random marker that follows the snapshot's last
+    /// byte.
     pub(super) fn receive(
         &self,
         connection: &mut Connection,
@@ -388,8 +396,9 @@ fn begin_sync(connection: &mut Connection, info: &Info) -> io::Result<String> {
 
 /// Announces the import's replica capabilities.
 ///
-/// A server that supports them can send the snapshot without writing a file. Valkey sends its own value types only to a
-/// replica that announces a version that has them.
+/// A server that supports these capabilities can stream the snapshot without writing it to its disk. For Valkey, the
+/// import also announces a version, because Valkey sends its own value types only to a replica whose version supports
+/// them.
 pub(super) fn introduce_replica(connection: &mut Connection, info: &Info) -> io::Result<()> {
     connection.ask("REPLCONF capa eof capa psync2")?;
     if info.get("valkey_version").is_some() {
@@ -398,7 +407,8 @@ pub(super) fn introduce_replica(connection: &mut Connection, info: &Info) -> io:
     Ok(())
 }
 
-/// The rest of the next line that is not empty, which must begin with `sign` or be the server's error.
+/// Reads the next non-empty line. If it begins with `sign`, returns the rest of the line. If it is an error reply,
+/// returns its text as the inner `Err`. Any other line is an I/O error.
 pub(super) fn line_after(
     connection: &mut Connection,
     sign: &str,

@@ -1,7 +1,7 @@
 //! Makes a new cluster appear as the single server that it replaces.
 //!
-//! Some programs send `CLUSTER INFO` even when they are configured for a single server, and name their keys differently
-//! if it succeeds. They would not find the imported keys.
+//! Some programs send `CLUSTER INFO` even when they are configured for a single server, and use different key names if
+//! that command succeeds. After a migration from a single server, such a program would not find its imported keys.
 
 use oarlock_cli::progress::ProgressReporter;
 use oarlock_cli::resp::Reply;
@@ -9,8 +9,8 @@ use oarlock_cli::resp::Reply;
 use super::source::Source;
 use super::target::Target;
 
-/// Sets `cluster-enabled no` if the cluster has no key yet. A cluster of several groups
-/// has only one database, and stays as it is.
+/// Sets `cluster-enabled no`, if the cluster has no keys yet. A sharded cluster is left unchanged. It is recognised by
+/// having only one database.
 pub(super) fn appear_as_one(target: &Target, progress: &ProgressReporter) -> anyhow::Result<()> {
     let databases = target.key_counts(None)?;
     if databases.len() <= 1 || databases.iter().any(|(_, keys)| *keys > 0) {

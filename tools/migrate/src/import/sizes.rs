@@ -1,6 +1,7 @@
 //! Reads the key count that a server writes before each database in an RDB file.
 //!
-//! The counts are a cross-check of the RDB reader, so this file shares no code with that reader.
+//! The import uses these counts to check that the main RDB reader has found all keys. To keep that check independent,
+//! this file shares no code with that reader.
 
 use std::fs::File;
 use std::io::{BufReader, Read as _, Seek as _, SeekFrom};
@@ -20,9 +21,12 @@ const INTEGER_8_BITS: u8 = 0xc0;
 const INTEGER_32_BITS: u8 = 0xc2;
 const COMPRESSED: u8 = 0xc3;
 
-/// The range of key counts that `db` may have, if the records between `offset` and its first key declare a count.
+/// Reads the number of keys that the RDB file at `path` declares for `db`, and returns the range of key counts that are
+/// consistent with it. The declaration must lie between `offset` and the database's first key. Returns `None` if there
+/// is none.
 ///
-/// It is a range because Redis before version 5 counts expired keys that it does not write.
+/// The result is a range because Redis before version 5 includes expired keys in the declared number, but does not
+/// write them to the file.
 pub(super) fn declared(path: &Path, offset: u64, db: u64) -> Option<RangeInclusive<u64>> {
     let mut input = Input(BufReader::new(File::open(path).ok()?));
     input.0.seek(SeekFrom::Start(offset)).ok()?;

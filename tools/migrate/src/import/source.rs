@@ -99,7 +99,8 @@ impl SourceArgs {
         })
     }
 
-    /// The password that is given apart from the URL. An empty variable is unset.
+    /// The source's password from `--source-password-file` or from `OARLOCK_SOURCE_PASSWORD`, as opposed to a password
+    /// in the URL. An empty variable counts as unset.
     fn password(&self) -> anyhow::Result<Option<Vec<u8>>> {
         if let Some(file) = &self.source_password_file {
             return Ok(Some(read_password(file)?.into_bytes()));
@@ -127,7 +128,8 @@ fn hint_for(url: &Url) -> Option<&'static str> {
 
 fn credentials(url: &Url, apart: Option<Vec<u8>>) -> Option<Credentials> {
     let (user, password) = match (url.user.clone(), url.password.clone(), apart) {
-        // With the password given apart, the only word before the `@` is the user.
+        // A single word before the URL's `@` is normally the password. If the password was given separately, that word
+        // is the user name instead.
         (None, Some(word), Some(apart)) if url.is_one_word => {
             (Some(String::from_utf8_lossy(&word).into_owned()), Some(apart))
         }
@@ -159,7 +161,8 @@ impl Source {
         if let Self::Running { url, .. } = self { url.db } else { None }
     }
 
-    /// The paths of the RDB files. For a running source, `count` is the number of its copies.
+    /// The paths of the RDB files to import. A running source is copied into one file for each of its masters, and
+    /// `count` is the number of those files.
     pub(super) fn paths(&self, state: &StateDir, count: usize) -> Vec<PathBuf> {
         match self {
             Self::File(path) => vec![path.clone()],
@@ -210,7 +213,8 @@ impl Source {
         Ok((paths, counts))
     }
 
-    /// Whether the source has definitely accepted writes since it had the counts `before`.
+    /// Whether the source has definitely accepted writes since `before` was read. `before` holds each master's
+    /// `rdb_changes_since_last_save`.
     ///
     /// A server resets its count when it saves, so some writes go unnoticed.
     pub(super) fn was_written(&self, before: &WriteCounts) -> bool {
@@ -227,8 +231,8 @@ impl Source {
     }
 }
 
-/// Rewords `error` for the source. An authentication failure is replaced by `hint`, and the `--tls-` flags in TLS
-/// errors by the `--source-tls-` flags.
+/// Rewords a connection `error` so that it refers to the source's options. An authentication failure is reported with
+/// `hint`. In a TLS error, each `--tls-` flag is replaced by the corresponding `--source-tls-` flag.
 fn explain(error: anyhow::Error, hint: Option<&str>) -> anyhow::Error {
     let text = format!("{error:#}");
     if let Some(hint) = hint.filter(|_| text.contains("WRONGPASS")) {

@@ -26,7 +26,8 @@ pub(super) struct Bookmark {
     pub(super) began: String,
     /// The checksum of each file.
     pub(super) checksums: Vec<u64>,
-    /// So many keys from the beginning of the files need not be sent again.
+    /// The number of keys, counted from the beginning of the RDB files, that have been imported. A resumed import skips
+    /// them.
     pub(super) keys_done: u64,
     /// Present if the import follows its source.
     #[serde(default)]
@@ -39,12 +40,14 @@ pub(super) struct Following {
     pub(super) position: Option<Position>,
     /// When the source was last known to be in use.
     pub(super) active_at: SystemTime,
-    /// `None` until the comparison has begun, or if the nodes do not report their counts.
+    /// The reading of the nodes' write counters by which a resumed import detects writes of other clients. `None` until
+    /// the comparison of keys has begun, or if the nodes do not report their counters.
     #[serde(default)]
     pub(super) baseline: Option<Baseline>,
 }
 
-/// The nodes' counts of writes at a moment when the import had none in flight.
+/// A reading of the nodes' write counters, taken while the import had no write in flight. Comparing it with a later
+/// reading shows whether another client may have written to the cluster in between.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Baseline {
     /// `None` for a member that has not answered.
@@ -57,7 +60,7 @@ pub(super) struct Baseline {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
     pub(super) replication_id: String,
-    /// The bytes before this place.
+    /// The replication offset: the number of bytes of the stream before this position.
     pub(super) offset: u64,
     /// The database that is selected there.
     pub(super) db: u64,

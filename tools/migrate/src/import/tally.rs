@@ -1,8 +1,10 @@
 //! Counts the writes that an import has sent, in a file that survives its process.
 //!
-//! The count is written before the writes are sent, so it is never too low after the process is killed. It is never
-//! synced, so it may be too low after a power failure. The next run then attributes some of its own writes to other
-//! clients, which is the safe direction.
+//! A resumed import compares this count with the nodes' write counters, to detect writes of other clients.
+//!
+//! The count is stored before the writes are sent, so it is never too low after the process is killed. The file is
+//! never synced, so the count may be too low after a power failure. The next run then mistakes some of its own writes
+//! for those of other clients. That is safe, because it only causes additional checks.
 
 use std::fs::File;
 use std::io;
@@ -13,7 +15,7 @@ use parking_lot::Mutex;
 
 pub(super) const FILE_NAME: &str = "sent-writes";
 
-/// It counts nothing until it is [kept](Self::keep_in).
+/// The count of sent writes, and its file. Nothing is counted until the file has been [opened](Self::keep_in).
 #[derive(Default)]
 pub(super) struct Tally(Mutex<Option<(File, u64)>>);
 

@@ -1,4 +1,5 @@
-//! The cluster that is imported into, and sessions with it that fail over to another node.
+//! The import's access to the destination cluster. `Target` describes the cluster, and a `Session` is a connection to
+//! it that fails over to another node.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -25,7 +26,8 @@ use super::closing::{self, STATUS_TIMEOUT, client_addr_of};
 use super::tally::Tally;
 use super::time::UnixClock;
 
-/// A node replies within a few seconds even if it has no leader. After this time another is asked.
+/// How long the import waits for a reply before it tries another node. A running node replies within a few seconds,
+/// even if it has no leader.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// How often the user is told that the import waits for the cluster.
@@ -38,13 +40,14 @@ const PASSING_ERRORS: [&str; 5] =
 /// The errors that concern the cluster or the user instead of one key, and so would recur for other keys.
 const FINAL_ERRORS: [&str; 4] = ["OOM", "MISCONF", "NOAUTH", "NOPERM"];
 
-/// What `EXEC` puts in front of the error that has refused its transaction.
+/// The prefix of the error that `EXEC` returns for a refused transaction. The original error follows it.
 const DISCARDED: &str = "EXECABORT Transaction discarded because of: ";
 
 pub(super) struct Target {
     connector: Connector,
     pub(super) cluster_id: u64,
-    /// The address that has answered, and then the other given ones and those of the members.
+    /// The addresses to connect to, in order: the one that responded first, the others that the user gave, and the
+    /// client addresses of the cluster's members.
     addrs: Vec<String>,
     /// How long the cluster may fail to take any command.
     patience: Duration,
@@ -54,7 +57,8 @@ pub(super) struct Target {
     write_count: AtomicU64,
     /// How many writes all sessions have sent.
     pub(super) tally: Tally,
-    /// The index of the address to use, so that only one session waits for a silent node.
+    /// The index in `addrs` of the address that all sessions should use. It is shared so that, once one session has
+    /// timed out on an unresponsive node, the others switch without waiting too.
     preferred: AtomicUsize,
     pub(super) abandoned: Abandoned,
     /// When abandoned connections first kept the import from ending.
@@ -106,8 +110,8 @@ impl Target {
         Session { needs_permissions: false, ..self.session() }
     }
 
-    /// Fails if the user lacks a permission that every import needs. The probes change nothing, because the payload of
-    /// the `RESTORE` is invalid.
+    /// Fails if the user lacks a permission that every import needs. It tests this by running the commands. They change
+    /// nothing, because the payload of the `RESTORE` is invalid.
     pub(super) fn check_permissions(&self) -> anyhow::Result<()> {
         let lines = [
             "RESTORE oarlock-import 0 none",
@@ -142,7 +146,8 @@ impl Target {
         })
     }
 
-    /// Forgets the abandoned connections that have ended at their nodes. A silent node makes this take some seconds.
+    /// Asks the nodes to close the connections that the import gave up with unacknowledged writes, and stops tracking
+    /// those that are confirmed closed. This takes some seconds if a node does not respond.
     pub(super) fn close_abandoned(&self) {
         self.abandoned.discard_replies();
         while let Some((node, names)) = self.abandoned.oldest()
@@ -153,8 +158,9 @@ impl Target {
         }
     }
 
-    /// Whether a node may still execute abandoned writes. With `is_ending`, this fails once that has lasted longer than
-    /// `patience`.
+    /// Whether a node may still execute unacknowledged writes from a connection that the import has given up.
+    /// `is_ending` says that the import is waiting to finish. In that case, the call fails once such writes have
+    /// delayed the import for longer than `patience`.
     pub(super) fn expects_late_writes(&self, is_ending: bool) -> anyhow::Result<bool> {
         let Some((Node { id, addr, .. }, _)) = self.abandoned.oldest() else { return Ok(false) };
         let why = format!(
@@ -250,7 +256,8 @@ impl Target {
     }
 
     fn connect(&self, addr: &str) -> anyhow::Result<Channel<'_>> {
-        // If the cluster is reached through a tunnel, a member's own address may lead to another cluster from here.
+        // Check that the node belongs to the right cluster. If the cluster is reached through a tunnel, the address
+        // that a member advertises may lead to a different cluster from this machine.
         let cluster = status_at(&self.connector, addr)?;
         let cluster = cluster.with_context(|| format!("no answer from {addr}"))?;
         ensure!(cluster.cluster_id == self.cluster_id, "{addr} is a node of another cluster");
@@ -264,7 +271,8 @@ impl Target {
             bail!("{error}");
         }
 
-        // Behind a load balancer, the status may have come from a different node than this connection reached.
+        // Find out which node this connection has reached. Behind a load balancer, that may not be the node that
+        // reported the status above. The client id in the reply to `HELLO` identifies the node.
         let client_id = hello.field("id").and_then(Reply::count);
         let of_other_node = match client_id.filter(|id| !FrontEnd::is_client_of(cluster.asked, *id))
         {
@@ -328,7 +336,9 @@ pub(super) struct Session<'t> {
 }
 
 impl Session<'_> {
-    /// Executes `commands` with retries, and returns their replies. An error among those concerns only its own command.
+    /// Executes `commands`, retries them after transient errors, and returns their replies. An error that affects the
+    /// whole import, such as `OOM`, makes the call fail. So an error among the returned replies concerns only its own
+    /// command.
     ///
     /// The commands must be safe to execute any number of times, in any order.
     pub(super) fn execute(&mut self, db: u64, commands: &[Command]) -> anyhow::Result<Vec<Reply>> {
@@ -363,7 +373,8 @@ impl Session<'_> {
         db: u64,
         commands: &[&Command],
     ) -> anyhow::Result<Option<Vec<Reply>>> {
-        // Switch to the preferred node only for reads, because a write may depend on a `WATCH` on this connection.
+        // If another session has switched to a different node, follow it, but only before a read. A write must stay on
+        // this connection, because it may depend on an earlier `WATCH`.
         let has_write = commands.iter().any(|command| may_write(command));
         if !has_write && self.addr != self.target.preferred.load(Ordering::Relaxed) {
             self.leave_node();
@@ -375,7 +386,8 @@ impl Session<'_> {
         }
         match connected.and_then(|()| self.exchange(db, commands)) {
             Ok(replies) => {
-                // The node may still have such a write on its way to the leader.
+                // After `UNKNOWNRESULT`, the node may still be forwarding the write to the leader. Abandon the
+                // connection, so that the import does not finish before the node has confirmed that it is closed.
                 let is_in_doubt = |error: &str| has_write && error.starts_with("UNKNOWNRESULT");
                 if let Some(channel) = self
                     .channel

@@ -1,14 +1,15 @@
 //! The clock by which an import decides whether keys have expired.
 //!
-//! It is the cluster's clock. With this machine's clock, an error in it could make the import leave out live keys, or
-//! let them expire too early.
+//! The import uses the cluster's clock. If it used this machine's clock and that clock were wrong, the import could
+//! leave out keys that are still alive, or make them expire too early.
 
 use std::time::{Duration, Instant, SystemTime};
 
 use oarlock_cli::resp::Reply;
 use oarlock_keyspace::rdb_file::KeyRecord;
 
-/// Two servers agree on a time of expiry if they differ by at most this.
+/// The tolerance for comparing expiry times. The times from two servers count as equal if they differ by at most this
+/// many milliseconds.
 pub(super) const EXPIRY_ERROR_MILLIS: u64 = 1000;
 
 /// The reply to `PEXPIRETIME` for a key that does not exist.

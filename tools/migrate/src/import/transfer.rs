@@ -59,7 +59,8 @@ pub(super) fn run(
     batches::run(target, fill, |session, db, batch| restore(session, db, batch, report))
 }
 
-/// The key in `record`, if the cluster can hold it. Otherwise names what is left out.
+/// Returns the key in `record` if the cluster can store it. Otherwise reports that the key is left out or has expired,
+/// and returns `None`. Also returns `None` for a record that is not a key.
 pub(super) fn takable(
     reader: &mut Reader,
     record: Record,
@@ -112,7 +113,8 @@ fn write_large(
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
     let mut key = LargeKey { session, record };
-    // An interrupted import may have left a part of the key, which has no expiry yet.
+    // Delete an expired key instead of skipping it. An interrupted import may have written part of the key, and that
+    // part would never expire, because the expiry time is set last.
     let written = if report.clock.has_expired(record) {
         key.delete()
     } else {

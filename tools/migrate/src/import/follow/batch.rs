@@ -15,8 +15,8 @@ use crate::import::time::EXPIRY_ERROR_MILLIS;
 
 /// What a command of the stream means for the import.
 pub(super) enum Effect {
-    /// It changes no key. This includes `MULTI` and `EXEC`: no client reads the cluster yet, so atomicity does not
-    /// matter.
+    /// The command changes no key. This includes `MULTI` and `EXEC`. They can be dropped because no client reads from
+    /// the cluster during the import, so transactions need not be atomic there.
     None,
     Select(u64),
     /// It changes the libraries of functions.
@@ -108,7 +108,8 @@ impl Write {
         !self.fields.is_empty()
     }
 
-    /// The commands that ask how long the deleted keys or fields have left.
+    /// Builds the `PTTL` or `HPTTL` commands that query the remaining time to live of the keys or hash fields that this
+    /// write deletes.
     fn lifetime_questions(&self) -> Vec<Command> {
         if self.fields.is_empty() {
             return self.keys.iter().map(|(_, key)| Command::new(&[b"PTTL", key])).collect();
@@ -131,9 +132,11 @@ impl Write {
 /// Returns the `words` of the command `name`, without options that are valid only in a replication stream or that
 /// Oarlock lacks.
 ///
-/// For `XADD` and `XTRIM`, a master rewrites `~ N` to `= N` with the length that it trimmed to, but keeps a `LIMIT`
-/// that no longer applies. The other removed options only affect which entries are added or deleted. If one of them
-/// makes a difference, the comparison detects it.
+/// For `XADD` and `XTRIM`, a master rewrites an approximate threshold (`~ N`) to the exact one that it trimmed to
+/// (`= N`). But it keeps the `LIMIT` option, which is valid only with `~`, so that option is removed.
+///
+/// The other removed options only affect which stream entries are added or deleted. If removing one changes the result,
+/// the later comparison of the key with the source detects that.
 fn as_from_client<'a>(name: &str, words: &'a [Bytes]) -> Vec<&'a [u8]> {
     let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
     if !matches!(name, "xadd" | "xtrim") {
@@ -159,7 +162,8 @@ fn as_from_client<'a>(name: &str, words: &'a [Bytes]) -> Vec<&'a [u8]> {
     kept
 }
 
-/// Whether any of `writes` came from a client of the source, as opposed to expiry. Call it before they are sent.
+/// Whether any of `writes` came from a client of the source, rather than being a deletion that the source generated for
+/// an expired key or field. Call this before the writes are sent to the cluster, because it looks at the keys there.
 ///
 /// A deletion counts as expiry only if its key or field is already gone in the cluster, or is about to expire there.
 pub(super) fn has_write_of_client(
@@ -191,7 +195,8 @@ pub(super) struct Missed {
     pub(super) is_in_doubt: bool,
 }
 
-/// Sorts the writes by slot, because a node waits for a commit wherever a pipeline switches to another group.
+/// Sorts the writes by slot, so that writes to the same Raft group are adjacent. A node waits for a commit wherever a
+/// pipeline switches to another group.
 ///
 /// Writes that may depend on each other keep their order: the sort is stable, and all slots that a multi-slot write
 /// touches share one sort key.
@@ -212,7 +217,8 @@ pub(super) fn send(session: &mut Session<'_>, db: u64, writes: &[Write]) -> anyh
     let mut places: Vec<Range<usize>> = Vec::new();
     for write in writes {
         let first = commands.len();
-        // Outside a transaction, a popped element would return to its key if the connection broke.
+        // Wrap a pop in a transaction. Outside a transaction, Oarlock only leases the popped element, and would put it
+        // back into its key if the connection broke.
         if write.name.contains("pop") {
             commands.extend([&multi, &write.command, &exec]);
         } else {

@@ -1,7 +1,7 @@
 //! The thread that compares keys while the replication stream is being applied.
 //!
-//! The source and the cluster are read at different moments. The result is still valid for a key that the stream does
-//! not write afterwards. Any other key is compared again in a later round.
+//! The source and the cluster are read at different moments. The result for a key is still valid if the replication
+//! stream does not write that key afterwards. If it does, the key is compared again in a later round.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -16,7 +16,7 @@ use crate::import::live::{Comparison, Depth, Key, Side};
 /// How many keys the thread compares between two checks of whether it should stop.
 const KEYS_PER_STEP: usize = 10_000;
 
-/// A source may close idle connections.
+/// How often the idle thread sends a command to the source, which may otherwise close the connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The keys that one round compares, in addition to a sample.
@@ -35,8 +35,9 @@ pub(super) struct Checked {
     pub(super) offset: u64,
 }
 
-/// Compares all keys of the `databases`, and then runs each of the `rounds`. During a round of all keys, `done` counts
-/// the compared keys.
+/// The body of the thread. It first compares all keys of the `databases`. Then it runs each round of comparisons that
+/// it receives from `rounds`. It sends the result of every round to `results`. During a round of all keys, `done`
+/// counts the compared keys.
 pub(super) fn run(
     mut live: Comparison<'_>,
     databases: &[u64],
@@ -44,7 +45,8 @@ pub(super) fn run(
     rounds: &Receiver<Round>,
     results: &Sender<anyhow::Result<Checked>>,
 ) {
-    // No round is sent before the previous one has a result, so `try_recv` cannot consume one here.
+    // `go_on` counts the compared keys, and stops the round if the sender of `rounds` is gone. Its `try_recv` cannot
+    // consume a message, because no round is sent before the previous one has a result.
     let mut go_on = |count| {
         done.fetch_add(count, Ordering::Relaxed);
         ensure!(rounds.try_recv() != Err(TryRecvError::Disconnected), "the follower has ended");
@@ -56,7 +58,8 @@ pub(super) fn run(
     loop {
         let compared = match round {
             Round::All => {
-                // If a client flushes the cluster during this round, only the sample finds that its first keys are gone.
+                // Restart the sample from the beginning of the keyspace. If a client flushes the cluster during this
+                // round, the keys that the round has already compared are gone, and only the sample can notice that.
                 cursors.clear();
                 all(&mut live, databases, &mut go_on)
             }
@@ -110,7 +113,9 @@ pub(super) fn all(
     Ok(())
 }
 
-/// Compares the next few keys of each side. This detects changes that the nodes' write counters cannot reveal.
+/// Compares the next few keys of the source and of the cluster, continuing from `cursors`. The import normally detects
+/// other clients' writes to the cluster by the nodes' write counters. This sample detects changes that those counters
+/// cannot reveal.
 fn sample(
     live: &mut Comparison<'_>,
     databases: &[u64],

@@ -1,4 +1,6 @@
-//! Applies the replication stream of one connection, copies stale keys again, and decides when the import is complete.
+//! Applies the source's replication stream to the cluster, for as long as one connection to the source lasts. Keys
+//! whose state in the cluster is uncertain are marked *stale*, and copied again. This module also decides when the
+//! import is complete.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
@@ -35,8 +37,8 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// The writers count as stopped after this time without a write.
 const QUIET_MIN: Duration = Duration::from_secs(1);
 
-/// The cutover counts as quick once the lag and a comparison round are both this short. A longer round is accepted if
-/// the rounds have stopped getting shorter.
+/// The import tells the user that it is ready for the cutover once both the replication lag and one round of comparing
+/// keys take at most this long. A longer round is accepted if the rounds have stopped getting shorter.
 const READY_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The stream counts as broken if it brings nothing for this long, while the source is ahead.
@@ -45,8 +47,8 @@ pub(super) const STALL_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of stale keys that are dumped at once, which limits how long the source is kept busy.
 const RECOPY_KEYS_MAX: usize = 1000;
 
-/// During the cutover, the import fails after this many rounds in which keys differed or another client wrote to the
-/// cluster, although the source was idle.
+/// The number of failed rounds of comparison after which the import gives up during the cutover. A round has failed if
+/// the source was idle, but keys still differed or another client wrote to the cluster.
 const FAILED_ROUNDS_MAX: usize = 3;
 
 type Save<'a> = &'a dyn Fn(Following) -> anyhow::Result<()>;
@@ -92,17 +94,19 @@ impl<'a> Sides<'a> {
     }
 }
 
-/// The keys that are not known to be equal on both sides, apart from those that the checker is comparing.
+/// The keys that are not known to be equal in the source and the cluster. The keys that the comparison thread
+/// (`checker`) is currently working on are not included.
 #[derive(Default)]
 struct OpenKeys {
     /// Written since the checker's present round began.
     unchecked: BTreeSet<Key>,
     stale: BTreeSet<Key>,
-    /// A dump of stale keys, which is installed once the stream has been applied up to its offset.
+    /// The values of some stale keys, freshly dumped from the source. They are written to the cluster once the
+    /// replication stream has been applied up to the offset at which they were dumped.
     recopy: Option<Recopy>,
     /// Keys with an unacknowledged write, which may take effect late. They are compared once more at the end.
     doubted: BTreeSet<Key>,
-    /// The databases that the stream has emptied since the checker's present round began.
+    /// The databases that the replication stream has flushed since the current round of comparison began.
     flushed: BTreeSet<u64>,
 }
 
@@ -110,13 +114,14 @@ struct OpenKeys {
 struct Rounds<'a> {
     keys: Sender<Round>,
     results: Receiver<anyhow::Result<Checked>>,
-    /// How many keys the present round has compared, if it is one of all keys.
+    /// How many keys the current round has compared so far. Only a round that compares all keys updates this counter.
     done: &'a AtomicUsize,
     began: Instant,
-    /// Whether the current round can be the final one: it began after the user asked for the cutover, with no stale
-    /// keys left.
+    /// Whether the current round of comparison can be the final one. It can if the user had already asked for the
+    /// cutover when it began, and no keys were waiting to be copied again.
     may_be_last: bool,
-    /// The result of the last round, which is used once the stream has been applied up to its offset.
+    /// The result of the last round of comparison. It is held back until the replication stream has been applied up to
+    /// the offset that the source had at the end of that round.
     result: Option<Checked>,
     last_took: Duration,
     failed: usize,
@@ -141,15 +146,15 @@ pub(super) struct Follower<'a> {
     source: SourceSession,
     is_valkey: bool,
     session: Session<'a>,
-    /// An earlier connection may already have applied the commands up to this offset. They are not sent again; their
-    /// keys are marked stale instead.
+    /// The replication offset up to which an earlier connection to the source may already have applied the commands.
+    /// Those commands are not sent again. Their keys are marked stale instead, so that they are copied again.
     doubtful_until: u64,
     /// Whether the stream has changed keys without naming them (`SWAPDB`), so that a full copy is needed.
     must_copy_all: bool,
     open: OpenKeys,
     other_writers: OtherWriters<'a>,
-    /// The source's sampled offsets that the cluster has not reached yet, with their times. The oldest one gives the
-    /// lag.
+    /// Samples of the source's replication offset that the import has not reached yet, each with the time at which it
+    /// was taken. The age of the oldest sample is the replication lag.
     samples: VecDeque<(Instant, u64)>,
     /// When the last write of a client was applied.
     written_at: Instant,
@@ -158,7 +163,7 @@ pub(super) struct Follower<'a> {
 
 /// Information for the messages at the end of the import.
 pub(super) struct Ending {
-    /// Why a write of another client may have gone unnoticed, if it may.
+    /// Set if the import could have missed a write that another client made to the cluster. The text gives the reason.
     pub(super) blind_spot: Option<String>,
     /// The name under which Sentinels watch the source, if any do.
     pub(super) watched_as: Option<String>,
@@ -195,7 +200,8 @@ impl<'a> Follower<'a> {
         })
     }
 
-    /// Lets the first comparison name the keys that other clients have written since `baseline`.
+    /// Makes the check for other clients' writes start at `baseline`, a reading of the nodes' write counters from an
+    /// earlier connection. The first comparison then also reports the keys that were written since that reading.
     pub(super) fn look_back_to(&mut self, baseline: Baseline) {
         self.other_writers.look_back_to(baseline);
     }
@@ -296,8 +302,9 @@ impl<'a> Follower<'a> {
                 "the source has become a replica of {host}:{port}, which gets the writes now"
             )));
         }
-        // A server that shuts down waits until each replica has acknowledged its exact offset or has disconnected. The
-        // import never acknowledges an exact offset (see `link`), so it must disconnect.
+        // A source that shuts down waits until each replica has either acknowledged the source's exact offset or
+        // disconnected. The import never acknowledges an exact offset (see `link`). So once it has applied everything,
+        // it disconnects to let the source exit.
         ensure!(
             info.get("shutdown_in_milliseconds").is_none() || self.link.position.offset < offset,
             SourceLost("it is shutting down".to_owned())
@@ -306,7 +313,8 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Applies the commands that have arrived. If a dump of stale keys is pending, it stops at that dump's offset.
+    /// Applies the commands that have arrived from the source. If dumped keys are waiting to be written to the cluster
+    /// (`recopy`), it stops at the replication offset at which they were dumped.
     fn apply(&mut self) -> anyhow::Result<()> {
         let limit = self.open.recopy.as_ref().map_or(u64::MAX, |it| it.offset);
         self.link.wait(if self.link.position.offset < limit {
@@ -392,8 +400,9 @@ impl<'a> Follower<'a> {
             }
             self.open.stale.extend(missed.keys);
 
-            // The comparison tolerates expired fields. If each expiry counted as a write, a hash whose fields keep
-            // expiring would never be copied again, because differences in recently written keys are ignored.
+            // Do not count the expiry of hash fields as a write to the key. A difference in a recently written key is
+            // ignored, so a hash whose fields keep expiring would otherwise never be copied again. Skipping these
+            // deletions is safe, because the comparison tolerates expired fields.
             writes.retain(|write| has_write_of_client || !write.deletes_fields());
             self.open.unchecked.extend(writes.into_iter().flat_map(|write| write.keys));
         }
@@ -423,8 +432,8 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Processes the result of the checker's round if it is due, and starts the next round. Returns whether the import
-    /// is complete.
+    /// Processes the result of the current round of comparison, if it has arrived and the stream has caught up with it,
+    /// and then starts the next round. Returns whether the import is complete.
     fn take_round(&mut self, rounds: &mut Rounds<'_>) -> anyhow::Result<bool> {
         match rounds.results.try_recv() {
             Ok(result) => rounds.result = Some(result?),
@@ -442,7 +451,8 @@ impl<'a> Follower<'a> {
 
         let is_quiet = rounds.began >= self.written_at + QUIET_MIN;
         let target = self.sides.copier.target;
-        // The order matters: it ensures that a connection that closes between these calls affects at least one result.
+        // Keep these two calls in this order. If an abandoned connection is confirmed closed between them, the first
+        // has still seen it as open, and the second sees that it has ended. In the opposite order, both would miss it.
         let is_settled = !target.expects_late_writes(is_ending)?;
         let has_late_writes = target.abandoned.take_has_any_ended();
         rounds.is_ready &= is_settled;
@@ -492,7 +502,8 @@ impl<'a> Follower<'a> {
 
     /// Whether the source is confirmed to still be the master.
     ///
-    /// If it has Sentinels, the cutover requires a message from one of them after the user asked for it.
+    /// If Sentinels monitor the source, the cutover also needs a hello message from one of them that arrived after the
+    /// user asked for the cutover. Fails if the Sentinels stay silent for too long.
     fn is_still_master(&self, rounds: &mut Rounds<'_>, is_ending: bool) -> anyhow::Result<bool> {
         let sentinels = self.sides.sentinels.lock();
         let is_trusted = sentinels.is_earlier_failover_ruled_out(Instant::now());

@@ -1,9 +1,12 @@
 //! The connection on which the import acts as a replica of the source: `PSYNC`, the snapshot, and the replication
 //! stream.
 //!
-//! The import acknowledges what it has received, and does so immediately on `REPLCONF GETACK`, so that it does not
-//! delay `WAIT` at the source. But it never reports an offset at which a command ends. Redis's `FAILOVER` chooses a
-//! replica whose offset equals the master's, and it must not choose the import, which accepts no connections.
+//! The import acknowledges the bytes that it has received. It replies to `REPLCONF GETACK` immediately, so that it does
+//! not delay `WAIT` at the source.
+//!
+//! However, it never acknowledges an offset at which a command ends, and adds one byte if necessary. Redis's `FAILOVER`
+//! promotes a replica whose offset equals the master's, and it must not choose the import, which accepts no
+//! connections.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -40,7 +43,8 @@ pub(super) struct NotMaster(pub(super) String);
 
 /// Fails if `server` does not allow this user to run `PSYNC`.
 ///
-/// Call it only after [`check_source`] has passed, because before Redis 7.0 these commands would start a replication.
+/// Call this only after [`check_source`] has verified the server's version. Before Redis 7.0, the `PSYNC` that this
+/// function sends as a test would start a real replication.
 pub(super) fn check_replication(server: &Server<'_>) -> anyhow::Result<()> {
     let (mut connection, _) = connect(server)?;
     // These commands only test the permissions. A `REPLCONF` without options does nothing, and the `PSYNC` has an
@@ -131,7 +135,8 @@ impl Link {
         let answer = introduce_replica(&mut connection, &info)
             .and_then(|()| connection.send([&Command::from_text(&format!("PSYNC {wanted}"))]))
             .and_then(|()| line_after(&mut connection, "+"));
-        // Count a missing reply as a snapshot: the source may fork, and drop the connection before its reply is sent.
+        // Count the attempt as a snapshot unless the source has refused it or continues the old stream. That includes a
+        // missing reply, because the source may fork and then drop the connection before it sends its reply.
         let is_refused_or_partial = answer
             .as_ref()
             .is_ok_and(|it| it.as_ref().map_or(true, |line| line.starts_with("CONTINUE")));
@@ -201,7 +206,8 @@ impl Link {
     }
 }
 
-/// Copies the stream after `offset` into the `spool`, and returns the reason why it ended.
+/// Writes the replication stream, which continues at `offset`, into the `spool` file, and acknowledges it to the
+/// source. Returns the error that ended the stream.
 ///
 /// A source pings its replicas every ten seconds, so a long silence means that it is lost.
 fn receive(connection: &mut Connection, spool: &Spool, mut offset: u64) -> anyhow::Error {

@@ -57,13 +57,14 @@ use super::time::UnixClock;
 
 /// An interrupted import refuses to resume if it has seen no write at the source for this long.
 ///
-/// The clients may have moved to the cluster by then, and following the source again would undo their writes.
+/// By then the clients may have been switched to the cluster. Resuming would make the cluster equal to the source
+/// again, and so undo their writes.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// The import gives up after this many snapshots that each ended in a disconnection. The source forks for each
-/// snapshot, and would only disconnect the import again.
+/// The import gives up after the source has made this many snapshots for it, and has disconnected it each time. Another
+/// attempt would probably end in the same way, and each snapshot makes the source fork.
 const SNAPSHOTS_MAX: u32 = 3;
 
 /// For `--check`: says why `source` could not be followed, if it is a running server.

@@ -1,9 +1,11 @@
 //! Detects whether another client has written to the cluster, without reading any key.
 //!
 //! Each node counts the writes of its clients, and the import counts its own. As long as the import is the only writer,
-//! the difference between the two is constant. It is sampled while the import has no write in flight. A lost reply also
-//! changes the difference, and so does a node that exits and loses its counter. After any change, only a comparison of
-//! all keys gives certainty.
+//! the sum of the nodes' counters minus the import's count is constant. This difference is read while the import has no
+//! write in flight.
+//!
+//! The difference also changes if a reply is lost, or if a node exits and loses its counter. So a change does not prove
+//! that another client wrote, and only a comparison of all keys can tell.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,11 +19,11 @@ use oarlock_server::health::finding::listed;
 use crate::import::state::Baseline;
 use crate::import::target::Target;
 
-/// The node that is asked waits two seconds for its peers.
+/// The timeout for reading the counters. It must exceed the two seconds that the queried node waits for its peers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The stream is not applied while the counters are read. To limit that cost, the next reading is due only after this
-/// many times the duration of the last.
+/// Limits the time spent on reading the nodes' write counters, during which the replication stream is not applied. The
+/// pause before the next reading is the duration of the last reading multiplied by this factor.
 const PAUSE_FACTOR: u32 = 20;
 
 /// The counts at one moment.
@@ -39,13 +41,15 @@ pub(super) struct OtherWriters<'a> {
     end: Option<TcpEnd>,
     /// `None` if no node has reported the counters.
     last: Option<Reading>,
-    /// The last reading, in the form that a resumed import needs. It is relative to the persistent count of sent
-    /// writes.
+    /// The last reading of the counters, in the form that is saved for resuming an interrupted import. Unlike `last`,
+    /// it subtracts the number of sent writes that is stored in the state directory, which survives a restart.
     reading_for_later: Option<Baseline>,
-    /// The last such reading at which the cluster was known to contain no writes of other clients.
+    /// The value of `reading_for_later` at the last time when the cluster was known to contain no writes of other
+    /// clients.
     pub(super) baseline: Option<Baseline>,
     due_at: Instant,
-    /// Whether unexpected writes were attributed to the clients of a database that is not followed.
+    /// Whether the counters showed unexpected writes that were ignored. That happens if only one database is imported
+    /// and another database has keys, because the writes may come from that database's clients.
     has_excused_writes: bool,
 }
 
@@ -72,7 +76,8 @@ impl<'a> OtherWriters<'a> {
         this
     }
 
-    /// Makes the next check also cover the time since the baseline of an `earlier` connection.
+    /// Extends the next check back to `earlier`, a reading of the counters that was saved during a previous connection
+    /// to the source. If another client may have written since then, the next check reports a change.
     pub(super) fn look_back_to(&mut self, earlier: Baseline) {
         if !self.is_as_at(&earlier) {
             (self.last, self.due_at, self.baseline) = (None, Instant::now(), Some(earlier));
@@ -86,7 +91,8 @@ impl<'a> OtherWriters<'a> {
         })
     }
 
-    /// Notes that all keys were compared since the last write of another client.
+    /// Makes the last reading of the counters the new `baseline`. Call this when all keys have been compared since the
+    /// last write of another client.
     pub(super) fn note_all_compared(&mut self) {
         self.baseline.clone_from(&self.reading_for_later);
     }

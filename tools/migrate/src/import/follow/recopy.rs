@@ -58,9 +58,9 @@ impl Copier<'_> {
 
     /// Dumps `keys` to the file, and then asks for the source's replication offset.
     ///
-    /// This is a pipeline and not a transaction, because Redis 7.0 refuses transactions when it is out of memory. A
-    /// server executes a short pipeline without interruption anyway. In a long one, a write may occur between a dump
-    /// and the offset; the next comparison then detects that key.
+    /// The commands are sent as a pipeline and not as a transaction, because Redis 7.0 refuses transactions when it is
+    /// out of memory. A server executes a short pipeline without interruption anyway. In a long pipeline, a client may
+    /// write a key after its dump and before the offset is read. The next comparison then finds that the key differs.
     pub(super) fn fetch(
         &self,
         source: &mut Connection,

@@ -15,11 +15,12 @@ use crate::import::report::name_of_key;
 use crate::import::server::SourceSession;
 use crate::import::state::Baseline;
 
-/// A refusal names this many keys.
+/// How many of the differing keys are listed when the import refuses to resume.
 const KEYS_SHOWN: usize = 10;
 
-/// Fails if other clients may have written to the cluster since `baseline`, and keys differ from those of the source.
-/// Changes nothing.
+/// Fails if resuming could undo writes of other clients. That is the case if the nodes' write counters cannot rule out
+/// such writes since `baseline`, and some keys differ between the cluster and the source. This function changes
+/// nothing.
 pub(super) fn check(sides: &Sides<'_>, baseline: &Baseline) -> anyhow::Result<()> {
     let Sides { copier, databases, .. } = sides;
     if other_writers::are_ruled_out_since(copier.target, baseline) {

@@ -1,8 +1,8 @@
 //! Detects that the source's Sentinels have failed over to another master.
 //!
-//! The old master does not know that it was replaced, and keeps accepting writes for ten seconds or more. But each
-//! Sentinel publishes a hello message with its view of the master there every two seconds, and replicas receive those
-//! messages in the replication stream.
+//! After a failover, the old master does not know that it was replaced, and keeps accepting writes for ten seconds or
+//! more. But every two seconds, each Sentinel publishes a hello message on the old master, which names the server that
+//! the Sentinel considers the master (its *view*). The import receives those messages in the replication stream.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -11,26 +11,30 @@ use oarlock_keyspace::Bytes;
 
 const CHANNEL: &[u8] = b"__sentinel__:hello";
 
-/// A source that hears no Sentinel for this long is cut off from them, and may have been deposed.
+/// If no Sentinel's hello message arrives for this long, the source is cut off from its Sentinels, and they may have
+/// replaced it by another master.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Each Sentinel publishes once within this time.
 const HELLO_INTERVAL_MAX: Duration = Duration::from_millis(2500);
 
-/// Sentinels that reach a deposed master make it a replica within this time: they read its role every 10 s, and wait 8 s.
+/// The time within which Sentinels turn a former master into a replica, if they can reach it. They read its role every
+/// 10 s, and then wait 8 s.
 const DEMOTION_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// What the Sentinels have published at the followed server.
 #[derive(Default)]
 pub(super) struct Sentinels {
-    /// The first view that was heard, or a later one that names the `followed` server.
+    /// The master against which later hello messages are compared to detect a failover. It comes from the first message
+    /// that was received, or from a later one with a higher epoch that names the `followed` server.
     first: Option<View>,
-    /// The followed server, if a Sentinel has named it. Its backlog may still have older views.
+    /// The address of the server that the import follows, if the import got it from a Sentinel. That server's
+    /// replication backlog may still contain older hello messages, which name a previous master.
     followed: Option<String>,
     /// The address at which the import first reached the server, and when.
     reached: Option<(SocketAddr, Instant)>,
-    /// Set if the first view named a different address: when that view was received. The address may be a second one of
-    /// the same server, or a failover may already have happened.
+    /// When the first hello message was received, if it named a master address other than the one that the import
+    /// connected to. That may just be a second address of the same server, or a failover may already have happened.
     doubted_at: Option<Instant>,
     pub(super) heard_at: Option<Instant>,
 }
@@ -82,8 +86,9 @@ impl Sentinels {
 
     /// Records a hello message.
     ///
-    /// If the Sentinels were silent for a while, and an earlier failover is not yet ruled out, the wait starts again,
-    /// because they could not have demoted the server in that time.
+    /// This may restart the wait that rules out a failover from before the import began. That wait relies on the
+    /// Sentinels turning a former master into a replica, which they cannot do while they cannot reach it. So an
+    /// unfinished wait starts again after a gap in their messages.
     fn note_message(&mut self, now: Instant) {
         let was_silent = self.heard_at.is_some_and(|at| now > at + 2 * HELLO_INTERVAL_MAX);
         if was_silent && !self.is_earlier_failover_ruled_out(now) {
@@ -106,7 +111,8 @@ impl Sentinels {
         }
     }
 
-    /// Switches to the server at `addr`. The cutover still waits for a hello message.
+    /// Records that a Sentinel has named `addr` as the master, and that the import now follows that server. The cutover
+    /// still waits for a hello message.
     pub(super) fn turn_to(&mut self, addr: &str) {
         self.first = None;
         self.followed = Some(addr.replace(['[', ']'], ""));

@@ -1,7 +1,7 @@
 //! Buffers the replication stream in an unlinked file, between the receiving thread and the follower.
 //!
-//! The buffer is needed because the source disconnects a replica that reads slowly, and the stream continues while the
-//! snapshot is being imported.
+//! The buffer is needed because the source keeps sending writes while the import is still loading the snapshot into the
+//! cluster. If the import did not read them meanwhile, the source would disconnect it as a slow replica.
 
 use std::fs::{self, File};
 use std::io;
@@ -85,7 +85,8 @@ impl Spool {
         let before = buffer.len();
         buffer.resize(before + len as usize, 0);
         self.file.read_exact_at(&mut buffer[before..], at)?;
-        // If the file system cannot free the bytes, they are reused once the spool is empty.
+        // Free the disk space of the bytes that were already read. If the file system does not support that, the space
+        // is reused once the reader has caught up with the writer.
         _ = fallocate(&self.file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 0, at);
         self.state.lock().read += len;
         Ok(())

@@ -9,11 +9,12 @@ use oarlock_cli::resp::Reply;
 use super::{Comparison, Side, command, text_of};
 use crate::import::time::UnixClock;
 
-/// So many hashes are scanned together. A small hash is one page, whatever the scan asks for.
+/// The number of hashes whose `HSCAN`s are sent in one pipeline. It is limited because `HSCAN` returns a small hash
+/// completely, whatever its `COUNT` is.
 const HASHES_MAX: usize = 100;
 
-/// Whether these replies to `TYPE` are consistent with a hash. One side may lack the key, because its last field has
-/// expired.
+/// Whether these replies to `TYPE`, from the source and the cluster, could describe the same hash. One side may lack
+/// the key, because the hash's last field has expired there.
 pub(super) fn may_be_one_hash(kinds: [&Reply; 2]) -> bool {
     let count =
         |name| kinds.iter().filter(|kind| matches!(kind, Reply::Status(it) if it == name)).count();
@@ -21,7 +22,8 @@ pub(super) fn may_be_one_hash(kinds: [&Reply; 2]) -> bool {
 }
 
 impl Comparison<'_> {
-    /// Whether a hash in the source's database `db` has or had expiring fields, by the count of Redis or of Valkey.
+    /// Whether the source's database `db` has expiring hash fields, or had them at an earlier call. Redis and Valkey
+    /// report their count in `INFO keyspace`, under different names.
     pub(super) fn has_expiring_fields(&mut self, db: u64) -> anyhow::Result<bool> {
         let info = self.source.info("keyspace")?;
         let line = info.get(&format!("db{db}")).unwrap_or_default();
@@ -52,7 +54,9 @@ impl Comparison<'_> {
         Ok(different)
     }
 
-    /// Compares the fields that one `side` has at the cursor of each `open` hash. Returns the hashes that differ.
+    /// Reads the next page of fields of each hash in `open` from one `side`, and compares those fields on both sides.
+    /// `open` holds the key and the `HSCAN` cursor of each hash, and the cursors are advanced. Returns the hashes that
+    /// differ.
     fn next_fields<'k>(
         &mut self,
         side: Side,
