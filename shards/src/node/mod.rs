@@ -63,7 +63,7 @@
 //! | `view` | this node's copy of the controller's state, and which group owns which slot |
 //! | `host`, `local_groups` | the replicas on this node |
 //! | `group_clients` | this process's client for each group |
-//! | `report_collector`, `surveyor` | poll the other nodes for replicas and leaders, and pass the results to those clients |
+//! | `report_collector`, `surveyor` | poll the other nodes for replicas and leaders, and update the group clients |
 //! | `router` | sends each operation of a client or a clerk to its group, and combines the groups' replies |
 //! | `store` | presents the router and this node's replicas to the front end as its store |
 //! | `settings` | propagates the settings to all groups |

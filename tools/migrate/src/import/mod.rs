@@ -12,7 +12,8 @@
 //! The supporting modules are:
 //!
 //! - `target` communicates with the cluster, and `report` with the user.
-//! - `capacity` estimates for `--check` whether the keys fit into `maxmemory`, and refuses a target that would evict keys.
+//! - `capacity` estimates for `--check` whether the keys fit into `maxmemory`, and refuses a target that would evict
+//!   keys.
 //! - `single` makes the cluster appear as a single server.
 //! - `time` decides which keys have expired.
 //! - `abandoned` tracks connections whose writes may still be executed, and `closing` confirms that they are closed.
