@@ -1,5 +1,6 @@
-//! A replicated queue whose worker waits for jobs. It grows from one node to three, loses two for good, and comes
-//! back with its jobs: from the node that is left, and from a backup. All nodes run in this process.
+//! A replicated job queue, with a worker that blocks until a job arrives. The example grows the cluster from one node
+//! to three, and then permanently loses two of them. It recovers the jobs in two ways: from the surviving node, and
+//! from a backup. All nodes run in this process.
 //!
 //! `cargo run --example queue`
 
@@ -69,7 +70,8 @@ fn start(id: PeerId, address: &str, dir: &Path, cluster_id: Option<u64>) -> Fall
     Ok(Node::start(&site, Once::default(), ReplicatedOptions::default())?)
 }
 
-/// Sleeps until there is a job, and takes it. Another worker may be quicker.
+/// Waits until the queue has a job, and pops it. If another worker pops the job first, this waits again. Returns `None`
+/// after `TIMEOUT`.
 fn next_job(node: &QueueNode) -> Fallible<Option<String>> {
     let deadline = Instant::now() + TIMEOUT;
     while node.wait_for_state(|queue| queue.0.front().map(|_| ()), deadline)?.is_some() {
@@ -107,7 +109,8 @@ fn main() -> Fallible<()> {
     second.backup(dir("backup"))?;
     first.execute(Command::Push("polish".to_owned()))?;
 
-    // Nodes 2 and 3 are lost. Node 1 is stopped, and its directory becomes that of node 4.
+    // Simulate the loss of nodes 2 and 3. Node 1 is stopped too, and `recover` turns its directory into that of node 4,
+    // the only member of a new cluster.
     drop((second, third, first));
     recover(dir("a"), PeerId(4), &address)?;
     let recovered = start(PeerId(4), &address, &dir("a"), None)?;

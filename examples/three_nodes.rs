@@ -1,5 +1,6 @@
-//! Three whole nodes of the store in one process, as `oarlock serve --members` runs them: they find each
-//! other, serve Redis clients and the console, and outlast the end of one of them.
+//! Runs three complete nodes of the key-value store in one process, configured as `oarlock serve --members` would
+//! configure them. The nodes discover each other, serve Redis clients and the web console, and keep serving after one
+//! of them stops.
 //!
 //! `cargo run --example three_nodes`
 

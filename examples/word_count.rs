@@ -1,4 +1,5 @@
-//! Counts the words of files, here and wherever the same program helps:
+//! A MapReduce job that counts the words in files. It runs on this machine, and the same program can join it as a
+//! worker from other machines:
 //!
 //! ```sh
 //! cargo run --example word_count FILE…              # prints where workers can join

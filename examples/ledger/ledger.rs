@@ -9,7 +9,8 @@ use redb::{Database, Error, ReadableDatabase, ReadableTable, TableDefinition, Wr
 const BALANCES: TableDefinition<&str, u64> = TableDefinition::new("balances");
 const APPLIED: TableDefinition<(), Index> = TableDefinition::new("applied");
 
-/// A panic stops this node, and the others go on. An error as the answer would let the nodes differ.
+/// The panic message for a database error. A panic stops only this node, and the other nodes continue. Returning the
+/// error as the command's result would be wrong: this replica would skip a command that the others apply, and diverge.
 const WORKS: &str = "the database works";
 
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
@@ -42,7 +43,8 @@ impl Ledger {
         Ok(self.0.begin_read()?.open_table(APPLIED)?.get(())?.map_or(0, |index| index.value()))
     }
 
-    /// Stores a `change` and its `index` in one transaction, so that a crash leaves both or neither.
+    /// Runs `change` and stores `index` as the applied index, in one database transaction. After a crash, the database
+    /// therefore has either both or neither.
     fn write<T>(
         &self,
         index: Index,

@@ -1,5 +1,6 @@
-//! A replicated ledger in a database of its own. Run the nodes 1, 2 and 3 in three terminals, and type `alice 5` into
-//! any of them. Kill one with `kill -9`, and start it again: no deposit is applied twice.
+//! A replicated ledger, in which each node keeps its state in its own embedded database. Run the nodes 1, 2 and 3 in
+//! three terminals, and type `alice 5` into any of them to make a deposit. Kill a node with `kill -9`, and start it
+//! again: no deposit is applied twice.
 //!
 //! `cargo run --example ledger 1`
 

@@ -86,10 +86,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The polling interval until the first leader is known.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CLIENT_PORT: u16 = 7001;
-/// The default Sentinel port for `CLIENT_PORT`.
+/// The default Sentinel port of node 1, if its client port is the default, `CLIENT_PORT`.
 ///
-/// For another client port, the difference from `CLIENT_PORT` is added, modulo `SENTINEL_PORTS`. That modulus is prime,
-/// so that round client ports such as 7001 and 8001 get different Sentinel ports.
+/// With another client port, the default is `SENTINEL_PORT + (client port - CLIENT_PORT) mod SENTINEL_PORTS`. The
+/// modulus is prime, so that client ports a round number apart, such as 7001 and 8001, get different Sentinel ports.
 const SENTINEL_PORT: u16 = 26379;
 const SENTINEL_PORTS: u16 = 997;
 
@@ -153,7 +153,8 @@ fn say(message: impl Display) {
     let _ = output::say(message);
 }
 
-/// Each node's share of the memory. A `ulimit` is not divided, because it applies to each process separately.
+/// Computes each node's memory limit: an equal share of `--memory`, or of the machine's or container's memory. A
+/// `ulimit` is not divided among the nodes, because it applies to each process separately.
 fn node_memory_bytes(args: &Args) -> anyhow::Result<Option<u64>> {
     let nodes = args.nodes;
     let of_machine = memory::shared_bytes().map(|bytes| (bytes / nodes).max(NODE_BYTES_MIN));
@@ -191,7 +192,9 @@ fn members(args: &Args, ids: &[u64]) -> anyhow::Result<Vec<Member>> {
     Ok(ids.iter().zip(0..).map(member).collect())
 }
 
-/// Assigns consecutive ports from `first` to the `members`. The result is empty if `flag` has no port.
+/// Assigns an address for an additional listener, such as HTTP or Sentinel, to each of the `members`. The ports are
+/// consecutive and start at `first`; the result is empty if `first` is `None`. `flag` is the command-line flag that
+/// sets this port.
 fn further_addrs(
     args: &Args,
     flag: &str,
@@ -212,7 +215,8 @@ fn further_addrs(
     Ok(members.iter().zip(ports).map(|(it, port)| (it.id, format!("127.0.0.1:{port}"))).collect())
 }
 
-/// The flags whose port ranges overlap the range that starts at `first`, each with its first port.
+/// Finds the port flags that conflict with `first`. Each flag stands for a range of ports, one per node. Returns the
+/// name and value of each flag whose range overlaps the range that starts at `first`.
 fn overlaps(args: &Args, first: u16) -> impl Iterator<Item = (&'static str, u16)> {
     let flags = [
         ("--client-port", Some(args.client_port)),
@@ -233,7 +237,8 @@ fn free_sentinel_ports(args: &Args) -> Option<(u16, Vec<UdpSocket>)> {
         let reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok().map(|_| reservation)
     };
-    // Prefer the same ports in every run. Otherwise the cluster's clients might find another cluster there.
+    // Start the search at a port derived from the client port, so that the cluster gets the same Sentinel ports in
+    // every run. If the ports changed, clients configured with the old ones might reach another cluster.
     let offset =
         (i32::from(args.client_port) - i32::from(CLIENT_PORT)).rem_euclid(SENTINEL_PORTS.into());
     let candidates = (SENTINEL_PORT + u16::try_from(offset).ok()?..).take(SENTINEL_PORTS.into());
@@ -277,7 +282,8 @@ impl Cluster {
             }
         }
         let node = NodeProcess::start(dir, member, members, file, &flags)?;
-        // Verify the node's identity. If a node of another cluster holds the port, ours has exited.
+        // Require this node's cluster id and node id in the handshake. If a node of another cluster already uses the
+        // port, the process that was just started will exit, and the other node must not be mistaken for it.
         let identity = Identity { cluster_id: file.cluster_id, node_id: member.id };
         let mut options = self.connector.end_options(&node.client_addr).insist_on(identity);
         options.call_timeout = POLL_INTERVAL;
@@ -286,7 +292,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts the new nodes, and has each replace a member that has lost its directory.
+    /// Carries out the pending replacements of members that have lost their directories. For each one, starts the new
+    /// node and asks the leader for the membership change.
     fn carry_out_replacements(
         &mut self,
         dir: &Path,
@@ -332,8 +339,8 @@ impl Cluster {
         Some(&node.client_addr)
     }
 
-    /// Records the nodes' current addresses in the cluster's configuration, from which
-    /// cluster-aware clients get them. The ports may have changed since the last run.
+    /// Records the nodes' current addresses in the cluster's membership configuration, because the ports may have
+    /// changed since the last run. Redis Cluster clients are given the addresses from that configuration.
     fn tell_addresses(&self, members: &[Member]) {
         let Some(leader) = self.leader_addr() else { return };
         if let Err(error) = tell_addresses(leader, &self.connector, members) {
@@ -447,7 +454,8 @@ impl Cluster {
                 );
             }
 
-            // If the password has changed, the nodes keep running, and this command only stops reporting the leader.
+            // Ignore an authentication failure, which happens if the password has been changed. The nodes keep running,
+            // and this command merely stops reporting leader changes.
             let leader = self.ask_for_leader().unwrap_or(None);
             if leader.is_some() && leader != self.leader {
                 self.leader = leader;
@@ -483,14 +491,16 @@ impl Cluster {
             }
         }
 
-        // A single denial may come from another program that holds the port of a node.
+        // Report an authentication failure only if a majority of the nodes denied access. A single denial may come from
+        // another program that is listening on a node's port.
         if denials.len() > self.nodes.len() / 2 { Err(denials.remove(0)) } else { Ok(None) }
     }
 }
 
 fn leader_of(cluster: &ClusterStatus) -> Option<(u64, u64)> {
     let statuses = cluster.members.iter().filter_map(|member| member.status.as_ref());
-    // During the bootstrap a leader has its role, but does not name itself as the leader yet.
+    // While the cluster is bootstrapping, a node can have the leader role but not yet report a leader id. Such a node
+    // does not count as the leader yet.
     let leaders =
         statuses.filter(|status| status.role == NodeRole::Leader && status.leader.is_some());
     leaders.map(|status| (status.id.0, status.term)).max_by_key(|(_, term)| *term)

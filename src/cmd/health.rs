@@ -23,7 +23,7 @@ use crate::cmd::shared::no_answer::no_answer;
 /// The node's certificate, in the settings that `oarlock init` writes.
 const INSTALLED_CERTIFICATE: &str = "/etc/oarlock/node.crt";
 
-/// With `--before-stop`, the pause between two requests for permission to stop the node.
+/// With `--before-stop`, the interval at which the node is asked whether it can safely be stopped.
 const TURN_PAUSE: Duration = Duration::from_millis(250);
 
 /// After this many consecutive failed requests, the node is assumed to be down or hung.
@@ -92,7 +92,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
     })
 }
 
-/// Polls the node at `http_addr` until it may stop, and prints what it is waiting for. Returns the exit code.
+/// Implements `--before-stop`: polls the node at `http_addr` until it reports that it can safely be stopped. Meanwhile,
+/// prints the node's explanation of what it is waiting for. Returns the exit code.
 fn wait_for_turn(http_addr: &str, timeout: Duration) -> anyhow::Result<u8> {
     let began = Instant::now();
     let mut said = String::new();
@@ -124,7 +125,11 @@ fn wait_for_turn(http_addr: &str, timeout: Duration) -> anyhow::Result<u8> {
     Ok(NO_NODE_TO_SPARE)
 }
 
-/// If `error` is a denial by a node on loopback, retries with TLS, and trusts the node's installed certificate.
+/// Retries a plaintext health request with TLS, so that `oarlock health` needs no flags on a node's own machine. The
+/// node's installed certificate is used as the trust anchor.
+///
+/// The retry happens only if `addr` is a loopback address and `error` says that the node denied access. Otherwise
+/// `error` is returned.
 fn ask_own_node(addr: &str, error: anyhow::Error) -> anyhow::Result<Health> {
     let is_here = addr.to_socket_addrs().is_ok_and(|mut all| all.all(|it| it.ip().is_loopback()));
     if !is_here || !error.is::<Denial>() {

@@ -57,7 +57,7 @@ impl Pair {
             return Ok(self.value.as_bytes().to_vec());
         }
         let mut value = Vec::new();
-        // The input may be endless, so reading stops beyond the longest possible value.
+        // The input may be endless, so stop after `STDIN_BYTES_MAX` bytes, which is more than any node accepts.
         let read = std::io::stdin().lock().take(STDIN_BYTES_MAX).read_to_end(&mut value);
         read.context("cannot read the value from standard input")?;
         Ok(value)
@@ -92,15 +92,16 @@ pub(crate) fn append(args: &AppendArgs) -> anyhow::Result<()> {
 
 /// The flags that release 0.1.0 had.
 ///
-/// For compatibility, a newer flag is read as a key or a value if the command line then has exactly the right number of
-/// them, because 0.1.0 read it that way.
+/// A flag that was added later was an ordinary key or value in 0.1.0, and existing scripts must keep working. The
+/// command line is therefore first parsed with only these flags. If that yields exactly the expected number of keys and
+/// values, the result is used. Otherwise it is parsed again with all flags.
 const RELEASED_FLAGS: [&str; 3] = ["--addr", "--stdin", "--no-newline"];
 
 /// Reorders the command line of `get`, `put` and `append` so that key and value follow a `--`.
 /// Otherwise clap would take the values in `put k -h` and `put k -5` for flags.
 ///
-/// The subcommand's own flags remain flags wherever they stand. `-h` and `--help` ask for help,
-/// except in the place of the value.
+/// The subcommand's own flags are recognised at any position. `-h` and `--help` still print the help, unless they are
+/// in the position of the value.
 pub(crate) fn escape_values(cli: &clap::Command, arguments: Vec<OsString>) -> Vec<OsString> {
     let subcommand = arguments.get(1).and_then(|name| name.to_str()).unwrap_or_default();
     let takes_keys = matches!(subcommand, "get" | "put" | "append");

@@ -158,7 +158,8 @@ fn verify_groups(dir: &Path) -> anyhow::Result<()> {
     if DiskPersister::read_identity(dir)?.is_none_or(|found| found.node_id != backup::NO_NODE) {
         return Ok(());
     }
-    // The backup's own disk may be read-only.
+    // Keep temporary files in the system's temporary directory, because the disk that holds the backup may be
+    // read-only.
     let scratch = scratch_beside(&std::env::temp_dir().join("oarlock"));
     let salvage = Salvage::read(dir).map_err(anyhow::Error::from);
     match salvage.and_then(|salvage| read_groups(&salvage, &scratch).map(drop)) {
@@ -173,7 +174,8 @@ fn verify_groups(dir: &Path) -> anyhow::Result<()> {
 }
 
 fn repair(dir: &Path, as_node: u64) -> anyhow::Result<()> {
-    // An additional group is not repaired: with another node's id in its folder, its node would refuse to start.
+    // Only group 1 can be repaired. A repair writes a new node id, and a node refuses to start if the folder of one of
+    // its other groups has a different id. For damage in such a group, tell the operator what to do instead.
     let node_dir = node_dir_around(dir);
     let is_first_sound = || inspect::verify(dir).is_ok_and(|report| report.refusal.is_none());
     if node_dir.is_some() || (!group_dirs(dir).is_empty() && is_first_sound()) {
@@ -205,7 +207,8 @@ fn node_dir_around(folder: &Path) -> Option<PathBuf> {
     (is_of_node && group_dirs(parent).values().any(|it| *it == folder)).then(|| parent.to_owned())
 }
 
-/// Fails if a node would refuse to open the folder of an additional group in `dir`. The error says how to fix that.
+/// Checks the folders of all groups other than group 1 in the node directory `dir`. Fails if a node would refuse to
+/// open one of them, with an error that says how to fix that.
 fn refuse_damaged_replicas(dir: &Path) -> anyhow::Result<()> {
     let mut defects = Vec::new();
     let mut folders = Vec::new();
@@ -283,8 +286,8 @@ fn new_cluster(dir: &Path, first: &Member, survivors: &SurvivorArgs) -> anyhow::
     ))?)
 }
 
-/// Fails if `dir` has a backup as a subdirectory. That is the result of `cp -r BACKUP DIR` when `DIR` already exists,
-/// and the backup would be ignored.
+/// Fails if a subdirectory of `dir` is a backup. This happens when the operator runs `cp -r BACKUP DIR` and `DIR`
+/// already exists. Without this check, the command would use the old data in `dir` and silently ignore the backup.
 fn refuse_nested_backup(dir: &Path) -> anyhow::Result<()> {
     let groups = group_dirs(dir);
     let is_backup = |path: &PathBuf| {

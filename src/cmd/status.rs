@@ -1,4 +1,5 @@
-//! `oarlock status`: prints a table of the nodes and, with several groups, a table of the additional groups' replicas.
+//! `oarlock status`: prints a table of the nodes. If the cluster has several Raft groups, a second table shows the
+//! replicas of the groups other than group 1.
 
 mod gateways;
 mod groups;
@@ -32,7 +33,8 @@ pub(crate) struct Args {
     access: Access,
 }
 
-/// The node that is asked waits two seconds for its peers, so this command waits longer.
+/// How long to wait for the status. The queried node itself waits up to two seconds for its peers, so this must be
+/// longer.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {

@@ -24,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The command also gives up when the group's replicas have read nothing for this long.
 ///
-/// A leader gives up on a stalled replica sooner, so this timeout means that the leader itself is stalled.
+/// A leader has its own, shorter timeout for a replica that makes no progress. If this timeout expires, the leader
+/// itself must be stalled.
 const STALL_MAX: Duration = Duration::from_secs(180);
 
 /// Compare the data of all replicas now, and have each replica check its files. The cluster keeps
@@ -52,8 +53,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
     let mut groups = health::ask(addr, &anonymous)?.groups;
     let end = connector.end_to(addr, CALL_TIMEOUT)?;
 
-    // The node may lag and not know every group, so ask for the list again after each round. Once its replica of group
-    // 1 has passed the comparison, the list is complete.
+    // The queried node may be lagging and not know every group yet. So verify the groups that it lists, then ask for
+    // the list again, until no new group appears. The list of groups is stored in group 1, so it is complete once the
+    // node's replica of group 1 has passed the comparison.
     let mut verifications: Vec<GroupVerification> = Vec::new();
     let mut knows_all_groups = true;
     while !groups.is_empty() {

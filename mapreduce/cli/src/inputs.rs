@@ -41,8 +41,8 @@ pub(super) fn no_files_in(paths: &[PathBuf]) -> String {
     format!("there are no files in {}", names(paths.iter().map(PathBuf::as_path).collect()))
 }
 
-/// Warns of binary files and of unusual line ends among the input of commands. Returns the paths
-/// of the binary files.
+/// Examines the `files` that a job's shell commands will read, and warns about binary files and unusual line ends.
+/// Returns the paths of the binary files.
 pub(super) fn check_for_commands(files: &[InputFile]) -> anyhow::Result<BTreeSet<PathBuf>> {
     let report = input::inspect_bytes(files)?;
     report_warnings(&report.warnings);
@@ -52,8 +52,8 @@ pub(super) fn check_for_commands(files: &[InputFile]) -> anyhow::Result<BTreeSet
 /// Checks that the timeline can be written to `path`, and would overwrite at most an earlier
 /// timeline.
 ///
-/// If a user forgets the option's value, as in `--timeline *.txt`, `path` is really the first input
-/// file.
+/// This protects against a forgotten value. With `--timeline *.txt`, the shell makes the first input file the option's
+/// value, and that file would be overwritten.
 pub(super) fn check_timeline(path: &Path) -> anyhow::Result<()> {
     let shown = path.display();
     let cannot_write = || format!("the timeline cannot be written to {shown}");
@@ -78,7 +78,8 @@ pub(super) fn check_timeline(path: &Path) -> anyhow::Result<()> {
 }
 
 fn is_timeline(path: &Path) -> io::Result<bool> {
-    // All timeline pages are identical up to and including this prefix of their title.
+    // A timeline page is recognised by its first bytes. Every page has the same content up to its title, and every
+    // title starts with this text.
     const TITLE: &str = "oarlock mr";
     let page = timeline::page(TITLE, &[]);
     let beginning = &page[..page.find(TITLE).expect("the page has its title") + TITLE.len()];
@@ -98,7 +99,8 @@ pub(super) fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Rejects an input that the output would overwrite, or that standard output is redirected to.
+/// Fails if one of the input `paths` is also written by this command: if it is one of the `outputs` or inside one, or
+/// if standard output is redirected to it.
 fn refuse_named_outputs(paths: &[PathBuf], outputs: &[&Path]) -> anyhow::Result<()> {
     let outputs: Vec<_> = outputs.iter().filter_map(|path| path.canonicalize().ok()).collect();
     let stdout = io::stdout().as_fd().try_clone_to_owned().and_then(|fd| File::from(fd).metadata());

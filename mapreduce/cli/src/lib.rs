@@ -55,8 +55,8 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     }
 }
 
-/// Enables the job's warnings, which include the messages of its commands. Other warnings stay
-/// hidden, because workers disconnect in every normal job.
+/// Sets up logging. Warnings are shown only for the log target `JOB`, which includes the messages of the job's
+/// commands. Other warnings are hidden, because they would report disconnecting workers, which is normal in every job.
 fn start_logging() {
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("error,JOB=warn"))
         .format(|out, record| writeln!(out, "{}{}", Stream::Stderr.erase_sequence(), record.args()))

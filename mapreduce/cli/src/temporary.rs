@@ -25,7 +25,8 @@ impl TemporaryFolder {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", CLEANUP_SCRIPT, "sh"]).arg(folder.path());
         shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        // In its own group, the janitor survives a signal to the program's group.
+        // Run the cleanup shell in its own process group, so that it survives a signal to this program's group, such as
+        // Ctrl-C.
         let janitor = shell.process_group(0).spawn()?;
         Ok(Self { folder, janitor })
     }

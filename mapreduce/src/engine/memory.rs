@@ -21,8 +21,8 @@ pub(crate) fn address_space() -> Option<usize> {
     memory::reservable()?.try_into().ok()
 }
 
-/// Under a limit on address space, lets the arenas of `malloc` reserve an eighth of it at most.
-/// Threads then share arenas.
+/// If the address space is limited (`ulimit -v`), limits the number of `malloc` arenas so that they reserve at most an
+/// eighth of it. Threads then share arenas instead of each having its own.
 pub(crate) fn limit_arenas() {
     if let Some(space) = address_space() {
         // The first arena is the program's heap, which reserves nothing.

@@ -75,8 +75,8 @@ pub(super) fn prefetch<T>(slots: &[T], at: usize) {
     let _ = (slots, at);
 }
 
-/// A vector of `count` default values, in huge pages where Linux offers them. In pages of 4 KiB,
-/// counting with a large table takes a tenth longer, because of misses in the processor's TLB.
+/// Allocates a vector of `count` default values, and asks Linux to back it with huge pages. With 4 KiB pages, TLB
+/// misses make counting with a large hash table about 10% slower.
 pub(super) fn in_huge_pages<T: Copy + Default>(count: usize) -> Vec<T> {
     let mut values: Vec<T> = Vec::with_capacity(count);
     #[cfg(target_os = "linux")]

@@ -101,8 +101,8 @@ fn lower_case(text: &str) -> String {
     if text.contains('İ') { text.replace('İ', "i").to_lowercase() } else { text.to_lowercase() }
 }
 
-/// `text` in NFC, with plain characters for their typographic variants. NFKC would go too far: it
-/// also turns `m²` into `m2`.
+/// Normalises `text` to Unicode NFC, and replaces typographic variants such as curly quotes with plain characters. NFKC
+/// is not used because it changes too much: it would turn `m²` into `m2`.
 fn normalized(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for character in text.chars() {
@@ -183,8 +183,8 @@ impl KeySample {
             keys.sort_unstable();
             keys.dedup();
 
-            // Compare each key with the plainest one in its group, so that each pair has few
-            // differences.
+            // Pair each key with the plainest spelling in its group: the shortest one, preferably not all upper case.
+            // The keys of a pair then differ in as few ways as possible.
             let oddities = |key: &[u8]| {
                 let is_shouted = !key.iter().any(u8::is_ascii_lowercase);
                 (key.len(), is_shouted)

@@ -1,4 +1,5 @@
-//! Turns the attempts of a job into the bars of a timeline.
+//! Converts the attempts of a job's tasks into the bars of the `--timeline` page. An *attempt* is one execution of a
+//! task by a worker.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +8,8 @@ use super::state::JobState;
 use crate::engine::input::Split;
 use crate::timeline::{Bar, Colour};
 
-/// A row's label shows `WorkerId::process` (not the operating system's process id) modulo this
-/// value, which is enough to distinguish the processes of one machine.
+/// A row's label shows `WorkerId::process` modulo this value, which is enough to tell the processes of one machine
+/// apart. That number is not the operating system's process id.
 const SHOWN_PROCESS_NUMBERS: u64 = 10_000;
 
 /// A label quotes at most this many characters of the reason for a failure.
@@ -23,8 +24,8 @@ pub fn bars(job: &Job) -> Vec<Bar> {
     bars
 }
 
-/// Like [`bars`], but each label also names the input of a map task, and the reason of a failure.
-/// `splits` are those that the job was started with.
+/// Like [`bars`], but a label also names a map task's input, and the reason why a failed attempt failed. `splits` must
+/// be the map inputs that the job was started with.
 pub fn detailed_bars(state: &JobState, splits: &[Split]) -> Vec<Bar> {
     let failures = state.failures();
     state.look(|job| job.map(|job| labelled_bars(job, splits, &failures)).unwrap_or_default())

@@ -59,9 +59,9 @@ impl TaskBudget {
         let workers = wanted.min(bytes / WORKER_BYTES_MIN).max(1);
         let share = (bytes / workers).max(WORKER_BYTES_MIN);
 
-        // Only an address space limit makes the process abort, so lines are unlimited without one.
-        // A line is copied to the sorter, to the block of a run and to the merge, and each of those
-        // vectors may reserve twice what it uses.
+        // Limit the line length only if the address space is limited, because only then does a failed allocation abort
+        // the process. A line is copied three times: into the sorter, into a block of the output file, and into the
+        // merge. Each of those vectors may reserve twice what it uses.
         let line_bytes_max = address_space.map_or(usize::MAX, |_| share / 10);
         (workers, Self { sort_bytes: (share / 3).min(SORT_BYTES_MAX), line_bytes_max })
     }

@@ -33,7 +33,8 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> anyhow::Result<()> {
-    // The backups' own disk may be read-only.
+    // Keep temporary files in the system's temporary directory, because the disk that holds the backups may be
+    // read-only.
     let scratch = scratch_beside(&std::env::temp_dir().join("oarlock"));
     let mut defects = Vec::new();
     let mut of_newest_cluster = None;

@@ -38,7 +38,8 @@ impl SurvivorArgs {
         !self.with.is_empty()
     }
 
-    /// Merges the keys of all other groups into `first`. Returns the number of groups that were found.
+    /// Reads the other Raft groups from the old nodes' directories, and merges their keys into `first`, the recovered
+    /// copy of group 1. Returns the number of groups that were found, including group 1.
     pub(crate) fn merge_groups(
         &self,
         first: &mut Salvage,
@@ -62,7 +63,8 @@ impl SurvivorArgs {
             }
             read => read.map_err(|why| failed(first.dir(), &why))?,
         };
-        // A directory that meets none of these conditions may belong to a library user's own state machine.
+        // Decide whether the directory belongs to the key-value store. If none of these conditions holds, it may hold
+        // the custom state machine of a library user, whose snapshot and log must be left as they are.
         let is_of_store =
             is_backup || replayed.keyspace().level() >= Level::TWO || has_served_clients(first);
         if folders.is_empty() && !replayed.knows_further_groups() && !is_of_store {
@@ -84,7 +86,8 @@ impl SurvivorArgs {
             }
         }
 
-        // At feature level 1 every node has every group, so the operator does not expect to need another directory.
+        // Decide whether a missing group is an error. At feature level 1 every node has a replica of every group, so
+        // the operator does not expect to need another node's directory. In that case a missing group is only reported.
         let must_be_whole = is_backup || replayed.keyspace().level() >= Level::TWO;
         let may_lack = self.allow_missing_groups || !must_be_whole;
         let lacks: Vec<_> = missing
@@ -110,7 +113,8 @@ impl SurvivorArgs {
         Ok(count)
     }
 
-    /// For each group except group 1, its folders in `dir` and in the `--with` directories.
+    /// Finds the subdirectories that hold each group's replicas, in `dir` and in the `--with` directories. Group 1 is
+    /// not included, because its files are at the top level of a node's directory.
     fn folders(&self, dir: &Path) -> BTreeMap<GroupId, Vec<PathBuf>> {
         let mut folders: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (group, folder) in self.further(dir).into_iter().chain([dir]).flat_map(group_dirs) {
@@ -126,8 +130,8 @@ impl SurvivorArgs {
         self.with.iter().map(PathBuf::as_path).filter(|it| seen.insert(place(it))).collect()
     }
 
-    /// Replaces the snapshot and log in `first` with the most up-to-date copy of group 1 in the `--with` directories,
-    /// if that is more up to date.
+    /// Looks in the `--with` directories for a copy of group 1 whose log is more up to date than the log in `first`. If
+    /// there is one, the snapshot and the log of the most up-to-date copy replace those in `first`.
     fn take_furthest_first_group(&self, first: &mut Salvage) -> anyhow::Result<()> {
         for dir in self.further(first.dir()) {
             if let Some(node_dir) = node_dir_around(dir) {
@@ -169,7 +173,8 @@ impl SurvivorArgs {
         Ok(())
     }
 
-    /// Names the folder of `copy`, if there was a choice.
+    /// Returns " from DIR" for a progress message about `copy`. Without `--with` there is only one possible source, so
+    /// the result is empty.
     fn origin(&self, copy: &Salvage) -> String {
         if self.with.is_empty() { String::new() } else { format!(" from {}", copy.dir().display()) }
     }
@@ -187,7 +192,8 @@ fn replay(group: GroupId, copy: &Salvage, scratch: &Arc<Scratch>) -> Result<Repl
     Replayed::on_disk(group, copy.snapshot.as_ref(), &copy.entries, scratch)
 }
 
-/// Whether `copy`, which replays successfully as a key-value store, has a snapshot or a client request.
+/// Whether `copy` has a non-empty snapshot, or a log entry with a client request. The caller has already replayed
+/// `copy` as a key-value store without errors, and uses this as evidence that it really is one.
 ///
 /// A successful replay alone does not prove that it is a store, because an empty log is valid for any state machine.
 fn has_served_clients(copy: &Salvage) -> bool {
@@ -200,13 +206,17 @@ fn has_served_clients(copy: &Salvage) -> bool {
         })
 }
 
-/// Orders logs as Raft's elections do.
+/// The term and index of the last log entry. Comparing these pairs finds the more up-to-date log, as in a Raft
+/// election.
 fn position(copy: &Salvage) -> (u64, u64) {
     (copy.last().term, copy.last().index)
 }
 
-/// The most up-to-date copy of a group in `folders`, and whether any of the copies had caught up. If none can be read,
-/// the reasons are added to `given_up`.
+/// Reads the replicas of one group from `folders`, and returns the one with the most up-to-date log. The flag is `true`
+/// if at least one replica had finished its initial copy of the data (see `has_caught_up`).
+///
+/// If no replica can be read, this returns `None` and adds the reasons to `given_up`, the list of losses that is shown
+/// to the operator.
 fn furthest_copy(
     folders: &[PathBuf],
     given_up: &mut Vec<String>,
@@ -234,8 +244,11 @@ fn furthest_copy(
 
 /// Whether a replica's log reaches the entry that added the replica to its group.
 ///
-/// Before that point the replica is still being copied, and may lack any number of old keys. The check uses the fact
-/// that `first_of_new_cluster` refuses an id that the log already knows. A backup always counts as caught up.
+/// Before that entry, the replica is still receiving its initial copy of the data, and may lack any number of old keys.
+/// A backup always counts as caught up.
+///
+/// The check calls `first_of_new_cluster` with the replica's own id, only to see the error: that function refuses an id
+/// that already occurs in the group's membership, according to the snapshot and the log.
 fn has_caught_up(copy: &Salvage) -> bool {
     let snapshot = copy.snapshot.as_ref().map(|snapshot| &snapshot.meta);
     let own = (PeerId(copy.identity.node_id), String::new());

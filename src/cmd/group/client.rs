@@ -1,4 +1,5 @@
-//! Asks a node for the state of the groups or for a change, and waits for the resulting moves.
+//! The client side of `oarlock group`. It asks a node for the state of the Raft groups, requests changes, and waits for
+//! the slot and replica migrations that a change causes.
 
 use std::time::{Duration, Instant};
 
@@ -16,9 +17,10 @@ use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply, Re
 use super::state::{Goal, State};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
-/// While it waits for moves, the command gives up if the node has not answered for this long.
+/// While the command waits for a migration, it gives up if the node has not replied for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// It also gives up if the cancellation of a change has made no progress for this long, and a group has no leader.
+/// While a change is being cancelled, the command gives up if there has been no progress for this long and a group that
+/// owns slots has no leader.
 const OBSTRUCTION_MAX: Duration = Duration::from_secs(20);
 /// How often the command asks for the progress of the moves, and how often it prints it.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -51,14 +53,15 @@ impl<'a> GroupsClient<'a> {
         State { report, overview: ask_overview(&self.end, Instant::now() + CALL_TIMEOUT) }
     }
 
-    /// Starts `change`, unless another change has been made since `before`. Does not wait for slots or replicas to
-    /// move.
+    /// Starts `change`, and returns the resulting state without waiting for slots or replicas to migrate. Fails if
+    /// another change has been made since the state `before` was read.
     pub(super) fn begin(&self, before: &State, change: GroupChange) -> anyhow::Result<State> {
         let report = self.call(&GroupsCall(Some((before.report.settled, change))))?;
         Ok(self.complete(report))
     }
 
-    /// Waits for the change that led from the state `before` to `begun`. Fails if the change is cancelled.
+    /// Waits until a change that `begin` has started reaches `goal`. `before` is the state that was passed to `begin`,
+    /// and `begun` is the state that it returned. Fails if the change is cancelled.
     pub(super) fn finish(&self, before: &State, begun: State, goal: Goal) -> anyhow::Result<State> {
         let is_of_slots = begun.report.moving.is_some();
         let after = self.wait_for(goal, Some(begun)).map_err(|error| {

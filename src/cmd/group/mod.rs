@@ -15,7 +15,7 @@ use oarlock_shards::{GroupId, SLOTS, Slots};
 use self::client::GroupsClient;
 use self::state::{Goal, State};
 
-/// What `group add` tells the operator of a cluster with one group.
+/// The warning that is printed when a cluster goes from one group to several.
 const SEVERAL_GROUPS_WARNING: &str = "\
 warning: several groups change the rules for all clients, also for those that are connected:
   - A command, script or transaction with keys of several slots fails with CROSSSLOT. RQ and Celery
@@ -146,7 +146,8 @@ fn make(
         ensure!(exists, "{group} is not in the cluster; see `oarlock group list`");
     }
     let begun = client.begin(&before, change)?;
-    // The warning does not wait for the moves, because they continue if this command is interrupted.
+    // Print the warning now instead of after the migration. If this command is interrupted, the migration continues,
+    // and the user would never see the warning.
     if warns && before.report.groups.len() == 1 && begun.report.groups.len() > 1 {
         remark(SEVERAL_GROUPS_WARNING);
         if goal != Goal::SlotsAtRest {

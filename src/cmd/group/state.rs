@@ -12,13 +12,14 @@ use oarlock_shards::node::{GroupReport, Overview, Report};
 pub(super) enum Goal {
     /// No slot migration is in progress.
     SlotsAtRest,
-    /// No slots or replicas are moving, and the queried node knows that this is the desired number of replicas.
+    /// No slots or replicas are migrating, and the queried node reports the given number as the configured number of
+    /// replicas per group. `None` means a replica on every node.
     ReplicasAtRest(Option<u8>),
 }
 
 pub(super) struct State {
     pub(super) report: Report,
-    /// The node's own view, which may be older than the report.
+    /// The queried node's local view of the groups and their replicas. It may be older than `report`.
     pub(super) overview: Option<Overview>,
 }
 
@@ -44,7 +45,8 @@ impl State {
         self.overview.as_ref()?.replicas
     }
 
-    /// How many groups have slots, or may be given some.
+    /// The number of groups that can own slots. If a number of replicas per group is configured, group 1 only stores
+    /// the slot map and is not counted.
     pub(super) fn groups_for_slots(&self) -> usize {
         let is_controller_alone = self.replicas().is_some();
         self.report.groups.len() - usize::from(is_controller_alone)
@@ -101,14 +103,15 @@ fn row(report: &GroupReport) -> [String; 5] {
     let slot_count: usize = report.slots.iter().map(ExactSizeIterator::len).sum();
     let ranges: Vec<_> =
         report.slots.iter().map(|slots| format!("{}-{}", slots.start, slots.end - 1)).collect();
-    // A node without a replica gets the key count from the group's leader, so 0 without a leader means unknown.
+    // A node that has no replica of the group gets the key count from the group's leader. If there is no leader, a
+    // count of 0 may therefore mean "unknown", and is shown as a dash.
     let is_counted = report.leader.is_some() || report.keys > 0;
     let keys = if is_counted { report.keys.to_string() } else { "-".to_owned() };
     [report.group.0.to_string(), leader, keys, slot_count.to_string(), ranges.join(" ")]
 }
 
-/// The nodes of `group`, each with its zone if it has one, and with a plus if its replica does not vote
-/// yet: `1(a),+4(b)`.
+/// Formats the list of nodes that host `group`, for example `1(a),+4(b)`. A node's zone, if it has one, is in
+/// parentheses. A plus marks a node whose replica does not vote yet.
 fn nodes_of(group: GroupId, overview: &Overview) -> String {
     let Some(nodes) = overview.nodes_of.get(&group) else { return "all".to_owned() };
     let named = |node: &PeerId| {

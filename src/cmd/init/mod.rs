@@ -125,7 +125,8 @@ fn write_keys(dir: &Directory) -> anyhow::Result<()> {
     let certificate = Authority::new_certificate(&key)?;
     dir.write(AUTHORITY_CERTIFICATE, &certificate)?;
     dir.write("node/ca.crt", &certificate)?;
-    // This comes last, so that a later run refuses a directory that was left incomplete.
+    // Write the CA's key last. If this run is interrupted earlier, the next run finds the key missing and refuses the
+    // incomplete directory.
     dir.write(AUTHORITY_KEY, &key.serialize_pem())
 }
 
@@ -198,8 +199,9 @@ struct Settings {
 impl Settings {
     /// Generates the settings for `machines`.
     ///
-    /// If the operator has edited the file that was generated for the `earlier` machines, the file is kept, and a
-    /// warning names each line to update.
+    /// If the directory has a settings file from a previous run, which was for the `earlier` machines, that file is
+    /// updated. If the operator has edited its settings, it is kept unchanged instead, and a warning names each line to
+    /// update by hand.
     fn choose(
         dir: &Directory,
         earlier: &Machines,
@@ -248,7 +250,8 @@ fn warn_of(earlier: &Machines, machines: &Machines) {
     }
 }
 
-/// A script that lets the tools act as the administrator.
+/// Generates `admin.env`, a shell script that sets the environment variables with which the command-line tools connect
+/// as the `admin` user.
 fn environment(dir: &Directory, machines: &Machines, has_tls: bool) -> String {
     let addrs = machines.client_addrs().join(",");
     let password = quoted(dir.path_of("admin.password"));

@@ -1,5 +1,7 @@
-//! The command line of `oarlock lock`. The program starts its own child processes with the same
-//! command line and one hidden flag.
+//! The command line of `oarlock lock`.
+//!
+//! `oarlock lock` starts its child processes by running its own executable again with the same arguments. One
+//! additional hidden flag tells the child which role it has.
 
 use std::ffi::OsString;
 use std::process::Command;

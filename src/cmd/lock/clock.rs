@@ -54,14 +54,16 @@ impl Moment {
         Self { boot_time: BootTime::now(), instant: Instant::now() }
     }
 
-    /// Converts a deadline that was computed after this moment. A suspend since this moment makes
-    /// the result earlier than necessary, and never later.
+    /// Converts `deadline`, which must have been computed after these readings were taken, to `CLOCK_BOOTTIME`. If the
+    /// machine was suspended since the readings, the result is too early. It is never too late, so the holder cannot
+    /// overestimate how long it has the lock.
     pub(super) fn convert(self, deadline: Instant) -> BootTime {
         self.boot_time + deadline.saturating_duration_since(self.instant)
     }
 }
 
-/// A timer that ends a wait at a [`BootTime`]. If that time passes during a suspend, the wait ends on resume.
+/// A timer for waits whose deadline is a [`BootTime`]. If the deadline passes while the machine is suspended, the wait
+/// ends as soon as the machine resumes.
 pub(super) struct Alarm {
     timer: OwnedFd,
     rings: Receiver<()>,
@@ -112,7 +114,7 @@ mod tests {
     #[test]
     fn suspend_during_a_renewal_does_not_lengthen_the_lock() {
         let (time_to_live, suspend) = (Duration::from_secs(10), Duration::from_secs(11));
-        // `Instant` has stood still since this moment, and the other clock has not.
+        // Simulate a suspend since `sent`: `CLOCK_BOOTTIME` has advanced, and `Instant` has not.
         let sent = Moment { boot_time: BootTime::now() - suspend, instant: Instant::now() };
         let valid_until = sent.convert(sent.instant + time_to_live);
 

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal, WaitOptions};
 
-/// The processes that this one lacks permission to signal, and that have already been reported to the user.
+/// The processes about which the user has already been warned that signalling them is not permitted. Each is reported
+/// only once.
 static REPORTED: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
 /// Makes this process a subreaper: orphaned descendants become its children, so none can escape.
@@ -16,7 +17,8 @@ pub(super) fn adopt_orphans() -> io::Result<()> {
     Ok(process::set_child_subreaper(Some(process::getpid()))?)
 }
 
-/// Signals parents before their children, so that a shell does not go on to its next command.
+/// Sends `signal` to all descendants. Parents are signalled before their children: a shell that saw its child exit
+/// first would start its next command.
 pub(super) fn signal_all(signal: Signal) {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
@@ -30,8 +32,8 @@ pub(super) fn signal_all(signal: Signal) {
     }
 }
 
-/// Signals a process, unless it has ended. If that is not permitted, as for a command that `sudo`
-/// runs, tells the user once. Never waits.
+/// Sends `signal` to the process `pid`, if it still exists. If permission is denied, as it is for a command run by
+/// `sudo`, warns the user once per process. Never blocks.
 pub(super) fn signal_one(pid: Pid, signal: Signal) {
     if process::kill_process(pid, signal) != Err(Errno::PERM) {
         return;
@@ -50,7 +52,8 @@ pub(super) fn signal_one(pid: Pid, signal: Signal) {
          `oarlock lock` as that user",
         name.trim_end()
     );
-    // Standard error may block. Without a thread, the message is lost.
+    // Print from another thread, because a write to standard error may block. If no thread can be started, the message
+    // is dropped.
     let _ = Thread::optional("remark").spawn_detached(move || output::remark(text));
 }
 

@@ -18,7 +18,8 @@ const RENEWALS: u32 = 5;
 /// The timeout of a renewal and of the release. The watchdog waits for such a call before it exits.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pause after a renewal that was denied access. A retry may still be accepted before the lock expires.
+/// The delay before a renewal is retried after a node denied access. Retrying is worthwhile, because access may be
+/// granted again before the lock expires.
 const DENIED_PAUSE: Duration = Duration::from_millis(100);
 
 /// An event for the watchdog's main thread.
@@ -127,7 +128,8 @@ fn take(args: &Args, nodes: &mut Nodes) -> anyhow::Result<Held> {
                 return Err(Failure(exit::LOCK_TAKEN, message).into());
             }
             None => {
-                // Between these short waits, the clerk learns of new members.
+                // Wait for the lock for at most `ASK_INTERVAL` at a time, so that the list of cluster members is
+                // refreshed between the waits.
                 let asked = Moment::now();
                 let deadline = asked.instant + left().min(ASK_INTERVAL);
                 let lock = nodes.clerk().lock_until(&key, args.ttl, deadline).unwrap_or(None);

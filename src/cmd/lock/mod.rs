@@ -1,8 +1,9 @@
 //! `oarlock lock`: runs a command while it holds a lock.
 //!
-//! A process that is killed cannot stop its command, which would then run without the lock. So two processes monitor
-//! each other. The *front process*, which the user starts, forwards signals to its child, the *watchdog*. The watchdog
-//! holds the lock and starts the command. If either dies, the other kills the command and all its descendants.
+//! If a single process held the lock and was killed, it could not stop its command, which would then keep running
+//! without the lock. Two processes therefore monitor each other. The user starts the *front process*, which starts the
+//! *watchdog* and forwards signals to it. The watchdog holds the lock and starts the command. If either of the two
+//! dies, the other kills the command and all its descendants.
 //!
 //! The command joins the front process's process group, so it can use the terminal. The watchdog starts in its own
 //! process group, and moves to its own session once the command has started.
@@ -56,7 +57,8 @@ fn supervise_watchdog() -> anyhow::Result<u8> {
 
         for info in signals.wait() {
             let signal = match info.si_signo {
-                // A stopped watchdog would let the command outlive the lock, so continue it.
+                // The watchdog may have been suspended, for example by SIGSTOP. It could then not kill the command
+                // before the lock expires, so resume it.
                 SIGCHLD => Some(Signal::CONT),
                 SIGINT | SIGQUIT if info.si_code == SI_KERNEL => Some(watchdog::INTERRUPTED),
                 other => Signal::from_named_raw(other),

@@ -1,7 +1,7 @@
 //! The nodes through which the lock is acquired and renewed.
 //!
-//! These are the nodes in `--addr`, and all cluster members that they report. The lock can therefore be renewed after
-//! the node that granted it has failed.
+//! These are the nodes given in `--addr`, and all cluster members that those nodes report. The lock can therefore still
+//! be renewed after the node through which it was acquired has failed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use oarlock_server::admin::messages::{Ask, CLUSTER, ClusterStatus, MemberReport}
 /// How often the member list is refreshed.
 pub(super) const ASK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A clerk whose server list tracks the cluster's membership.
+/// A clerk (the store's Rust client) whose list of servers is kept up to date with the cluster's membership.
 pub(super) struct Nodes {
     clerk: Clerk,
     connector: Connector,
@@ -46,7 +46,8 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// The clerk, with the members that are known by now. Never waits.
+    /// Returns the clerk, after updating its servers from the member lists that have arrived so far. Requests a new
+    /// member list if one is due, but never waits for the reply.
     pub(super) fn clerk(&mut self) -> &mut Clerk {
         if let Some(cluster) = self.answers.1.try_iter().max_by_key(commit_index) {
             self.learn(cluster);
@@ -83,11 +84,13 @@ impl Nodes {
                 || known.keys().find(|(id, _)| *id == member.id).map(|(_, addr)| addr.clone());
             let Some(addr) = client_addr(&member).or_else(earlier) else { continue };
 
-            // From this machine the address may lead to another cluster, as 127.0.0.1 can.
+            // Require the member's cluster id and node id in the handshake. From this machine, an address such as
+            // 127.0.0.1 may lead to a node of another cluster.
             let identity = Identity { cluster_id: cluster.cluster_id, node_id: member.id };
             let options = self.connector.end_options(&addr).insist_on(identity);
 
-            // If no thread can be started for a member, the next answer tries again.
+            // Connecting fails if no thread can be started. The member is then skipped until the next member list
+            // arrives.
             let connect = || TcpEnd::connect(options).ok().map(|end| Arc::new(end) as Arc<dyn End>);
             let key = (member.id, addr);
             if let Some(end) = known.remove(&key).or_else(connect) {

@@ -20,8 +20,8 @@ use super::clock::{Alarm, BootTime};
 use super::descendants;
 use super::holder::{self, Event};
 
-/// The signal by which the front process reports a Ctrl-C to the watchdog. It is not forwarded, because the terminal
-/// has already signalled the command.
+/// The signal that the front process (the parent that the user started) sends to the watchdog to report a Ctrl-C. The
+/// watchdog does not forward it to the command, which has already received the terminal's signal.
 pub(super) const INTERRUPTED: Signal = Signal::ALARM;
 
 /// The command gets SIGTERM when the lock has this many tenths of its time to live left.
@@ -29,8 +29,8 @@ const TERM_AT_TENTHS_LEFT: u32 = 3;
 /// The command gets SIGKILL when the lock has this many tenths left.
 const KILL_AT_TENTHS_LEFT: u32 = 1;
 
-/// The signals to listen for: SIGCHLD, and those that are passed on to the command. A signal that
-/// is ignored, as SIGHUP under `nohup`, stays ignored for the command.
+/// The signals to install handlers for: SIGCHLD, and the signals that are forwarded to the command. A signal that this
+/// process ignores, such as SIGHUP under `nohup`, is left out, so that the command ignores it too.
 pub(super) fn signals() -> impl Iterator<Item = i32> {
     let passed_on = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2].into_iter();
     passed_on.filter(|signal| !signals::ignores(*signal)).chain([SIGCHLD])
@@ -97,11 +97,12 @@ fn start(parent: Pid, fencing_number: u64) -> anyhow::Result<Pid> {
 
 /// Moves the watchdog out of the session that contains the process group `group`.
 ///
-/// Under cron or `setsid`, the command would otherwise be the only member of `group` whose parent is in another group
-/// of the same session. Its exit would make `group` an orphaned process group. If any member were stopped at that time,
-/// the kernel would send SIGHUP to all of them.
+/// This prevents a spurious SIGHUP. A process group becomes *orphaned* when none of its members has a parent in another
+/// group of the same session. If a member is stopped at that moment, the kernel sends SIGHUP to the whole group. Under
+/// cron or `setsid`, the command would be the only member of `group` with such a parent (the watchdog), so the
+/// command's exit would orphan the group.
 fn leave_session(group: Pid) {
-    // The leader of a process group cannot begin a session.
+    // `setsid` fails for the leader of a process group, so join `group` first.
     if setpgid(None, Some(group)).is_ok() && setsid().is_err() {
         _ = setpgid(None, None);
     }
@@ -122,7 +123,8 @@ struct Running<'a> {
 impl Running<'_> {
     /// Waits for the command, and returns its exit code.
     ///
-    /// Its descendants are terminated too, unless the command exited normally without having been asked to stop.
+    /// If the command exited by itself, without having been asked to stop, its descendants are left running. In all
+    /// other cases they are terminated.
     fn supervise(mut self) -> anyhow::Result<u8> {
         let mut was_told_to_end = false;
         let result = loop {

@@ -121,8 +121,8 @@ impl Dump<'_> {
                 unless_unread(writeln!(self.out, "cluster {id}:"))?;
             }
 
-            // Suggest restores only for the newest cluster with a match. A match in an older cluster has already been
-            // undone.
+            // Suggest restore commands only for the newest cluster that has a match. An older cluster has been replaced
+            // by a restore, so a mistake in its log has already been undone.
             let from_older = std::mem::take(&mut self.suggestions);
             let groups = sources.groups()?;
             for &group in &groups {
@@ -194,7 +194,8 @@ impl Dump<'_> {
         self.out.flush()
     }
 
-    /// Prints `record`, and all commands if it is an `entry`.
+    /// Prints `record`. If the record is a log entry, the caller also passes it as `entry`, and the client commands in
+    /// it are printed too.
     fn record(
         &mut self,
         group: Option<GroupId>,

@@ -31,7 +31,8 @@ pub(super) struct Line {
     user: Option<String>,
     db: u8,
     pub(super) command: String,
-    /// Whether the search has found the command by its name, and not within a key, a value or a script.
+    /// Whether the `--find` text matched at the start of the command, where its name is. If not, any match was inside a
+    /// key, a value or a script.
     #[serde(skip)]
     pub(super) is_named: bool,
 }

@@ -1,6 +1,7 @@
 //! The point-in-time recovery commands that `oarlock log dump --find` suggests.
 //!
-//! There is one for each match, because only the operator knows which command was the mistake.
+//! Each command that matches the search gets its own suggestion, which restores the data to just before that command.
+//! Only the operator knows which of the matches was the mistake.
 
 use std::fmt::Write as _;
 
@@ -13,11 +14,11 @@ struct Suggestion {
     time: Option<i64>,
     /// A description of the match for the user.
     label: String,
-    /// The flags that restore up to the entry before it.
+    /// The flags for `oarlock restore` that stop the replay just before the matching log entry.
     flags: String,
 }
 
-/// Some hits, the oldest first.
+/// The suggestions for one kind of match, oldest first, and the number that were omitted.
 #[derive(Default)]
 struct Hits {
     suggestions: Vec<Suggestion>,

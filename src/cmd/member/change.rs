@@ -1,7 +1,7 @@
 //! The subcommands of `oarlock member`.
 //!
-//! A membership change takes several steps at the leader. This command repeats its request until
-//! the change is done, so it survives a change of leader and the loss of the node that it asks.
+//! The leader carries out a membership change in several steps. The command repeats its request until the change is
+//! complete. It therefore tolerates a leader change, and the failure of the node that it is connected to.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -187,7 +187,8 @@ fn check_member(cluster: &ClusterStatus, id: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fails for a member that has lost its data. Adding it again would change nothing.
+/// Fails if node `id` is already a member but has lost its data. `member add` would report success for such a node
+/// without fixing anything.
 fn check_not_lost(end: &TcpEnd, cluster: &ClusterStatus, id: u64) -> anyhow::Result<()> {
     let Some(member) = cluster.members.iter().find(|member| member.id == id) else { return Ok(()) };
     if let Some(trouble) = member.status.as_ref().and_then(|status| status.trouble.as_ref()) {
@@ -305,7 +306,8 @@ fn pursue(
     let mut last_state: Option<ChangeState> = None;
     loop {
         let reply = match ask(&end, change) {
-            // The node that the user named has admitted this tool, but another member may not. Try the next address.
+            // The node that the user named has accepted this tool's connection, but another member may deny it. Treat
+            // that like a missing reply, and try the next address.
             Err(denial) if denial.is_of_connection() => None,
             reply => reply?,
         };
@@ -360,8 +362,8 @@ fn ask(end: &TcpEnd, change: &Change) -> Result<Option<Result<ChangeState, Chang
     Ok(reply.map(|ChangeReply(result)| result))
 }
 
-/// Builds the error for a change that has run out of time. If the `new` members are still catching
-/// up, they are removed again.
+/// Builds the error for a membership change that has timed out. `new` holds the nodes that the change adds. If they are
+/// still catching up as learners, this also tries to remove them from the cluster.
 fn give_up(
     end: &TcpEnd,
     watch: &Watch,
@@ -385,7 +387,8 @@ fn give_up(
         return UnknownResult(why).into();
     }
 
-    // The change may still complete: the last request went unanswered, or the commit has begun.
+    // The change may still complete if the last request got no reply, or if the leader has already begun to commit the
+    // new configuration.
     if !is_answered || !matches!(state, ChangeState::CatchingUp(_)) {
         let why = format!(
             "not done within {seconds} s: {state}. The change may still complete: see `oarlock \
@@ -404,8 +407,8 @@ fn give_up(
     }
 }
 
-/// Fails if `change` is stuck in `state` because a new node does not support the cluster's feature level. Asks the node
-/// at `end`.
+/// Asks the node at `end` whether `change` is stuck because a new node does not support the cluster's feature level,
+/// and fails if so. The question is only asked while `state` shows a new node that has received no log entries.
 fn fail_if_refused(end: &TcpEnd, change: &Change, state: &ChangeState) -> anyhow::Result<()> {
     let ChangeState::CatchingUp(nodes) = state else { return Ok(()) };
     if nodes.iter().all(|node| node.match_index > 0) {

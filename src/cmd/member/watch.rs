@@ -13,7 +13,8 @@ pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long to keep retrying while the leader reports too few reachable voters.
 ///
-/// The leader judges by its most recent contacts, so it needs a moment to notice a node that has just started.
+/// The leader decides which voters are reachable from its most recent contact with each. It therefore needs a moment to
+/// notice a node that has just started.
 const UNREACHABLE_FOR_MAX: Duration = Duration::from_secs(2);
 
 const NO_LEADER: &str =
@@ -24,12 +25,13 @@ pub(super) struct Watch {
     /// The operator's `--timeout`. Unlike the default timeout, it is not extended by progress.
     timeout: Option<Duration>,
     retry: Retry,
-    /// The latest lines.
+    /// The progress lines that describe the most recently observed state.
     lines: Vec<String>,
-    /// All lines so far. Only a new one counts as progress.
+    /// All progress lines seen so far. Only a line that has not been seen before counts as progress.
     seen: BTreeSet<String>,
     news_at: Instant,
-    /// What the replicas of the other groups wait for, if the change waits for them.
+    /// If the change is waiting for groups other than group 1, a description of what each is waiting for. Otherwise
+    /// empty.
     waits: Vec<String>,
     /// Since when the leader has been saying that too few voters answer.
     unreachable_since: Option<Instant>,
@@ -61,7 +63,8 @@ impl Watch {
     ) -> Vec<String> {
         self.unreachable_since = None;
 
-        // The first group reports its unchanged members while it waits for the other groups.
+        // While group 1 waits for the other groups to move their replicas, it reports `Committing` with its unchanged
+        // configuration, which is not a joint one.
         let is_of_others = matches!(state, ChangeState::Committing(nodes) if !nodes.is_joint());
         let overview = overview.filter(|overview| is_of_others && !overview.nodes_of.is_empty());
         self.waits = overview.map(|overview| overview.waits.clone()).unwrap_or_default();
@@ -107,7 +110,8 @@ impl Watch {
         self.retry.end().duration_since(self.began).as_secs()
     }
 
-    /// The error for a change that is not done in time, if it waits for the other groups.
+    /// Returns the timeout message for a change that is still waiting for groups other than group 1, or `None` if it is
+    /// not waiting for them.
     pub(super) fn unfinished(&self) -> Option<String> {
         (!self.waits.is_empty()).then(|| {
             format!(

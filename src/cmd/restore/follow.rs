@@ -1,4 +1,5 @@
-//! `oarlock restore --follow`: keeps a standby up to date and shows its lag, until a signal promotes it.
+//! `oarlock restore --follow`: runs a standby, which keeps replaying the archived log and shows its lag. A stop signal
+//! promotes the standby: the replay ends, and the data becomes the first node of a new cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,11 +23,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const BACKUPS_INTERVAL: Duration = Duration::from_secs(120);
 const BLOCKED_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The log counts as not growing once the standby lags by more than this. Either its cluster is idle, or another
-/// cluster has replaced it.
+/// If the standby lags by more than this, the archived log is considered to have stopped growing. That means that the
+/// source cluster is idle, or that another cluster has replaced it.
 const STILL_AFTER: Duration = Duration::from_secs(30);
 
-/// The maximum age of the newest archived entry of a cluster that is running but idle.
+/// A running cluster archives a log entry at least this often, even while it is idle.
 const IDLE_MAX: Duration = Duration::from_secs(330);
 
 /// Lists the backups and archives again.
@@ -34,8 +35,8 @@ pub(super) type Find = Arc<dyn Fn() -> Result<Sources, backup::Error> + Send + S
 
 /// Replays the archived log from `sources` as it grows, until a stop signal arrives.
 ///
-/// Returns the standby with everything that the archive holds at that time, and a reason if writes may be missing.
-/// Additional signals have no effect.
+/// Returns the standby, which has replayed everything that the archive held when the signal arrived. If writes may be
+/// missing from it, the second result explains why. Any signal after the first is ignored.
 pub(super) fn follow(
     sources: Sources,
     find: &Find,
@@ -86,7 +87,8 @@ pub(super) fn follow(
         }
     }
 
-    // Skip the final poll if the last one waited for a failing bucket, because it would only delay the promotion.
+    // Poll the archive one last time, unless the previous poll was slow and failed. In that case the bucket is probably
+    // down, and another attempt would only delay the promotion.
     observer.0.print("ending");
     if obstacle.is_none() || polled_at.elapsed() < 2 * POLL_INTERVAL {
         standby.catch_up()?;
@@ -103,8 +105,9 @@ pub(super) fn follow(
     Ok((standby, doubt))
 }
 
-/// Returns a warning if `sources` has a cluster that was not among the original `neighbours`. A restore creates such a
-/// cluster.
+/// Returns a warning if a new cluster has started to write backups to the standby's source. `neighbours` holds the ids
+/// of the other clusters that were there when the standby started. A restore creates a cluster with a new id, so the
+/// newcomer may have replaced the cluster that this standby follows.
 fn successor_in(sources: &Sources, neighbours: &BTreeSet<u64>) -> Option<String> {
     let id = sources.neighbours.difference(neighbours).next()?;
     Some(format!(

@@ -141,8 +141,8 @@ fn stand_by(
     dir: &Path,
     write: impl FnOnce(&Restored, &Incomplete) -> anyhow::Result<(PathBuf, Identity)>,
 ) -> anyhow::Result<(Restored, Identity, Option<String>)> {
-    // Find out now whether the directory is writable, instead of during the disaster. This also locks out a second
-    // standby.
+    // Create the temporary output directory now, so that a permission problem shows up before a disaster instead of
+    // during one. This also prevents a second standby from using the same directory.
     let incomplete = Incomplete::begin_over(dir)?;
     let (standby, doubt) = follow(sources, find, &scratch_beside(dir))?;
     let restored = standby.end(&TerminalObserver::new())?;
@@ -200,8 +200,8 @@ fn unused(dir: &Path) -> anyhow::Result<PathBuf> {
     Ok(place)
 }
 
-/// When run as root, gives the files in `built` to the owner of `dir`, or of its nearest existing ancestor. The node
-/// will run as that user.
+/// If this process runs as root, changes the owner of the restored directory `built` and its files. The new owner is
+/// the owner of the destination `dir`, or of its nearest existing ancestor, because the node will run as that user.
 fn hand_over(built: &Path, dir: &Path) -> std::io::Result<()> {
     let is_root = built.metadata()?.uid() == 0;
     let owner =

@@ -277,7 +277,8 @@ impl BackupArgs {
         config.keep = self.backup_keep.unwrap_or(config.keep);
         config.bucket = self.bucket.options();
         config.archives_log = !self.no_archive;
-        // An upgrade may replace the program's file while the node runs.
+        // Backups are verified by running this program again. Prefer `/proc/self/exe`, which still works after an
+        // upgrade has replaced the executable.
         let running = Some(PathBuf::from("/proc/self/exe")).filter(|path| path.exists());
         config.verifier = running.or_else(|| std::env::current_exe().ok());
         Some(config)

@@ -1,5 +1,5 @@
-//! `oarlock serve`: runs one node in this process. The node is [`oarlock_server::Server`]; this adds what
-//! belongs to a process: its memory, its log, its signals and its exit code.
+//! `oarlock serve`: runs one node in this process. The node itself is [`oarlock_server::Server`]. This module adds the
+//! process-wide parts: the memory limit, logging, signal handling and the exit code.
 
 mod args;
 
@@ -19,12 +19,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let _allocator = memory::settle(args.memory);
     oarlock_server::check_memory().map_err(with_exit_code)?;
 
-    // Enter the node's supervisor first, so that it also covers the logging and signal threads.
+    // Attach this thread to the node's thread supervisor, which handles the failure of a thread, before any other
+    // thread starts. The logging and signal threads are then supervised too.
     let handle = Handle::default();
     let _entered = handle.thread_supervisor().enter();
     let logging = logging::start(&args.log).context("cannot start the logging thread")?;
-    // The service manager does not restart a node that exits with `WRONG_USAGE`. Faults of the machine, which may be
-    // temporary, are detected later.
+    // An invalid configuration exits with `WRONG_USAGE`, after which the service manager does not restart the node.
+    // Problems with the machine may be temporary, so they are detected later and get another exit code.
     let config =
         args.config()?.checked().map_err(|error| Failure(WRONG_USAGE, error.to_string()))?;
     if args.lease_reads.is_some() {
@@ -36,8 +37,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     open_files::raise();
 
     logging::name_node(handle.clone(), !group_dirs(&args.dir).is_empty());
-    // A node that uses discovery may wait for the others indefinitely, so it must not outlive its parent to finish
-    // starting.
+    // If the parent process exits during startup, a node with a fixed membership finishes starting before it stops. A
+    // node that uses discovery exits immediately, because it could wait for the other nodes forever.
     let finishes_start = matches!(config.membership, Membership::Fixed(_));
     stop::at_requests(handle.clone(), args.stop_with_stdin, finishes_start)
         .context("cannot listen for signals")?;
@@ -48,7 +49,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     write_stages();
     drop(logging);
     match ended {
-        // A restart would lose the pending stop request. The node rejoins at its next start instead.
+        // To rejoin the cluster, the process normally restarts itself. That would lose a pending stop request, so in
+        // that case exit instead. The node rejoins the next time it is started.
         Err(Error::MustRejoin) if handle.has_pending_stop() => Ok(()),
         Err(Error::MustRejoin) => Err(start_again()),
         ended => ended.map_err(with_exit_code),
@@ -88,7 +90,8 @@ fn start_again() -> anyhow::Error {
     anyhow!("cannot restart automatically: {error}; start this node with the same command line")
 }
 
-/// Writes the times at which each write passed each stage to the file named by `OARLOCK_STAGES`.
+/// For profiling: saves the times at which each write reached each stage of the write path, in the file named by
+/// `OARLOCK_STAGES`.
 #[cfg(feature = "stages")]
 fn write_stages() {
     let Some(path) = std::env::var_os("OARLOCK_STAGES") else { return };

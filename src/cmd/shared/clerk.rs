@@ -1,4 +1,5 @@
-//! The clerk through which `get`, `put`, `append` and `lock` reach the store, and its errors.
+//! Creates the clerk (the store's Rust client) for `get`, `put`, `append` and `lock`, and turns its errors into
+//! messages and exit codes.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,8 @@ pub(crate) fn with_clerk<T>(
     call(&mut clerk, Instant::now() + PATIENCE).map_err(|error| explain(servers, &error, &clerk))
 }
 
-/// Adds the addresses to the last error of `clerk`, and gives the error its exit code.
+/// Converts `error`, the most recent error of `clerk`, into an error for the user. The message names the addresses that
+/// were tried, and the error's type determines the exit code.
 pub(crate) fn explain(servers: &Servers, error: &ClerkError, clerk: &Clerk) -> anyhow::Error {
     let message = format!("asked {}: {error}", servers.addrs().join(", "));
     match (error, clerk.denial()) {

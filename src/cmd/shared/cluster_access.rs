@@ -1,4 +1,5 @@
-//! The password and the certificate of `oarlock cluster`, which it gives to its nodes and uses itself.
+//! The password and TLS settings of `oarlock cluster`. The command passes them to the nodes that it starts, and also
+//! uses them to connect to those nodes.
 
 use std::path::PathBuf;
 
@@ -44,7 +45,7 @@ impl ClusterAccess {
         self.tls.config().is_some()
     }
 
-    /// The files with which a client reaches the client ports, if those take only TLS.
+    /// The TLS files that a client needs for the nodes' client ports. `None` if those ports accept plaintext.
     fn files_for_client_ports(&self) -> Option<TlsFiles> {
         self.tls.config().filter(|_| self.tls_port.is_none()).as_ref().map(TlsConfig::files)
     }
@@ -66,7 +67,8 @@ impl ClusterAccess {
         Ok(flags)
     }
 
-    /// The flags that `redis-cli` and the tools need for the client ports, each with a space before it.
+    /// The access flags for the example commands that are printed at startup: first for `redis-cli`, then for the
+    /// `oarlock` tools. Each flag is preceded by a space.
     pub(crate) fn example_flags(&self) -> [String; 2] {
         let [mut redis_cli, mut tools] = [String::new(), String::new()];
         if let Some(files) = self.files_for_client_ports() {

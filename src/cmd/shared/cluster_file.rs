@@ -56,7 +56,8 @@ impl ClusterFile {
                 file.nodes,
                 file.nodes
             );
-            // Files of an earlier release lack `founded`; there, any node's directory proves it.
+            // A file written by an earlier release has no `founded` field. If any node has a data directory, the
+            // cluster must have been bootstrapped.
             let founded = file.founded || file.ids().iter().any(|&id| holds_node(dir, id));
             return Ok(Self { founded, ..file });
         }
@@ -104,7 +105,8 @@ impl ClusterFile {
         ids.iter_mut().filter(|id| **id == old).for_each(|id| *id = new);
         self.ids = ids;
 
-        // If `old` was itself still joining, it never became a member: replace its predecessor.
+        // If `old` was itself a replacement that had not finished joining, it never became a member. The new node must
+        // then replace the member that `old` was meant to replace.
         let before = self.replacements.iter().position(|&(_, joining)| joining == old);
         let member = before.map_or(old, |at| self.replacements.remove(at).0);
         self.replacements.push((member, new));

@@ -14,13 +14,14 @@ fn find(dir: &Path, file: &ClusterFile) -> Vec<u64> {
     ids.into_iter().filter(|&id| !holds_node(dir, id)).collect()
 }
 
-/// Plans a replacement for each node that has lost its directory, if a majority still has its data.
-/// Otherwise prints how to start a new cluster at `address` from a surviving node.
+/// Plans a replacement for each node that has lost its directory, provided that a majority of the nodes still have
+/// their data. Otherwise prints instructions for starting a new cluster from a surviving node, with `address` as that
+/// node's address.
 pub(crate) fn replace(dir: &Path, file: &mut ClusterFile, address: &str) -> anyhow::Result<()> {
     let joining: Vec<u64> = file.replacements.iter().map(|&(_, new)| new).collect();
     let lost = find(dir, file);
-    // Neither a lost node nor a joining one can vote. A joining node may have no directory yet, and
-    // must not be counted twice.
+    // Count the nodes that cannot vote: those that have lost their directory, and replacements that are still joining.
+    // A joining node that has no directory yet is in both lists, and must be counted only once.
     let unable_to_vote = lost.iter().filter(|id| !joining.contains(id)).count() + joining.len();
     if lost.is_empty() {
         return Ok(());

@@ -64,7 +64,8 @@ impl Groups {
                 status.commit_index.to_string(),
                 status.last_applied.to_string(),
                 status.last_index.to_string(),
-                // A new replica would be shown as having lost its data until it first hears from its group.
+                // Until a new replica first hears from its group, its status says that it has lost its data. That is
+                // normal for a learner, so show "ok" unless it is out of space.
                 if member.role == MemberRole::Learner && status.has_room {
                     "ok"
                 } else {

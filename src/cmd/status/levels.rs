@@ -15,7 +15,8 @@ use oarlock_shards::GroupId;
 use oarlock_shards::node::FIRST;
 use serde_json::{Value, json};
 
-/// A member that is asked waits two seconds for its peers, so this command waits longer.
+/// How long to wait for a member's reply. The member itself waits up to two seconds for its peers, so this must be
+/// longer.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks the node at `end` for the levels of all nodes, without waiting.
@@ -31,8 +32,9 @@ fn answer_of(call: Call) -> Option<ClusterLevels> {
 pub(super) struct Levels(BTreeMap<u64, Option<NodeLevels>>);
 
 impl Levels {
-    /// Waits for the answer to `asked`. A node of 0.1.0 gives none, and then the other members are
-    /// asked at their client addresses.
+    /// Collects the versions and feature levels of all members. `asked` is the pending request that `ask` has sent to
+    /// one node. A node that runs release 0.1.0 does not support that request, and in that case it is sent to the other
+    /// members at their client addresses.
     pub(super) fn collect(cluster: &ClusterStatus, asked: Call, connector: &Connector) -> Self {
         if let Some(told) = answer_of(asked) {
             return Self::new(cluster, told);
@@ -51,7 +53,8 @@ impl Levels {
             return Self::new(cluster, told);
         }
 
-        // No node reported its levels. That implies version 0.1.0 only for the nodes that the request reached.
+        // No node reported any levels. A node that received the request must therefore run release 0.1.0. Nothing is
+        // known about the nodes that could not be reached, so remove them from the result.
         let mut levels = Self::new(cluster, ClusterLevels::default());
         levels.0.retain(|id, node| {
             node.is_none() || *id == cluster.asked || ends.get(id).is_some_and(TcpEnd::is_connected)
@@ -72,8 +75,8 @@ impl Levels {
         Self(cluster.members.iter().map(levels_of).collect())
     }
 
-    /// The version and the level of node `id` for the table. If its groups differ, the cell has the
-    /// level of each.
+    /// The table cells with the version and the feature level of node `id`. If the node's groups are at different
+    /// levels, the second cell lists the level of each group.
     pub(super) fn cells(&self, id: u64) -> Option<[String; 2]> {
         let NodeLevels { report, groups } = self.0.get(&id)?.as_ref()?;
         let mut levels: Vec<String> = groups.values().map(Level::to_string).collect();
@@ -101,8 +104,8 @@ impl Levels {
         cluster["level_notes"] = json!(self.notes());
     }
 
-    /// Notes on what keeps a group below the highest level, and on any `--hold-level` that the cluster has already
-    /// passed.
+    /// Explains to the operator why the cluster or one of its groups is still below the highest feature level. Also
+    /// reports any node whose `--hold-level` has no effect because the cluster is already above that level.
     pub(super) fn notes(&self) -> Vec<String> {
         let groups = self.group_levels();
         let Some(&level) = groups.get(&FIRST) else { return Vec::new() };
@@ -158,7 +161,8 @@ impl Levels {
 
 /// The client address of a member that has answered.
 ///
-/// The address that the member reports itself is preferred, unless it listens on all addresses and reports only a port.
+/// The address that the member reports for itself is preferred. A member that listens on all interfaces reports only a
+/// port, and then the address that the queried node has for it is used.
 fn client_addr(member: &MemberReport) -> Option<&str> {
     let own = member.status.as_ref()?.members.iter().find(|own| own.id.0 == member.id);
     let own = own.and_then(|own| own.client_addr.as_deref()).filter(|addr| !addr.starts_with(':'));

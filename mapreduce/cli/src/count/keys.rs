@@ -52,8 +52,8 @@ impl KeyArgs {
         })
     }
 
-    /// The steps of the `--json` path if its brackets are read literally, as part of the names.
-    /// `None` if that gives the same path.
+    /// Parses the `--json` path with its brackets taken literally, so that `t[0]` is a member's name instead of an
+    /// array element. Returns `None` if this gives the same steps as the normal parse.
     pub(super) fn literal_json_path(&self) -> Option<Vec<String>> {
         let text = self.json.as_deref().filter(|text| !text.starts_with('/'))?;
         let steps: Vec<_> = dotted_parts(text).map(str::to_owned).collect();
@@ -88,7 +88,7 @@ impl KeyArgs {
     }
 }
 
-/// The steps of a path: of `a.0.b`, of `.a[0].b` as `jq` writes it, or of the JSON pointer
+/// Parses a JSON path into its steps. Three notations are accepted: `a.0.b`, `.a[0].b` as in `jq`, and the JSON pointer
 /// `/a/0/b`.
 fn json_path(text: &str) -> Vec<String> {
     if let Some(pointer) = text.strip_prefix('/') {
@@ -104,8 +104,9 @@ fn json_path(text: &str) -> Vec<String> {
         steps.extend(subscripts.into_iter().map(str::to_owned));
     }
 
-    // A name is looked up in each element of an array anyway, so a leading `[]` is redundant.
-    // Removing it lets a file that is one large array be read element by element, in little memory.
+    // Drop a leading `[]` that is followed by a name. It is redundant, because a name that is applied to an array is
+    // looked up in each element anyway. Without it, a file that is one large array can be read element by element, in
+    // little memory.
     if let [first, second, ..] = &steps[..]
         && first == EACH_ELEMENT
         && second != EACH_ELEMENT

@@ -146,8 +146,8 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<()> {
     written
 }
 
-/// Checks the paths of the timeline and the temporary folder before counting starts. Most counts
-/// never need that folder, so a problem with it is only a warning.
+/// Checks the paths given as `--timeline` and `--temporary` before counting starts. Most counts fit into memory and
+/// never use the temporary folder, so a problem with that folder is only a warning.
 fn check_other_paths(args: &Args, output: &Output) -> anyhow::Result<()> {
     if let Some(timeline) = &args.timeline {
         inputs::check_timeline(timeline)?;

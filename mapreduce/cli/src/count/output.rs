@@ -12,7 +12,8 @@ use crate::inputs::{check_writable, folder_of};
 /// The name of the result if the output is a folder. The lab's reduce tasks use such names, too.
 const NAME_IN_FOLDER: &str = "mr-out-0";
 
-/// The permissions of any new file, before the umask. A temporary file would be private.
+/// The permissions of the output file before the umask is applied. They are set explicitly because the output starts as
+/// a temporary file, which by default only its owner can read.
 const NEW_FILE_MODE: u32 = 0o666;
 
 pub(super) struct Output {

@@ -27,8 +27,8 @@ impl Timeline {
         self.bars.lock().push(Bar { row, label, begin, end, colour });
     }
 
-    /// The page. Call this right after the result is written: the time since the last step is
-    /// shown as the merge.
+    /// Renders the timeline as a web page. Call this right after the result has been written: the time between the
+    /// threads' last step and this call is drawn as the "merge and write" bar.
     pub(super) fn page(&self) -> String {
         let mut bars = self.bars.lock();
         let begin = bars.iter().map(|bar| bar.end).max().unwrap_or_default();

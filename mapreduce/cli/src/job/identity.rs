@@ -1,8 +1,9 @@
 //! Decides whether the finished tasks of a stopped job can be reused by the job that is requested
 //! now.
 //!
-//! A job's identity is stored in its workspace. It depends neither on the program's version nor on
-//! an unspecified hash algorithm, so a job may be stopped by one release and resumed by the next.
+//! A job's *identity* consists of hashes of its input, commands and options, and is stored in the job's working folder.
+//! The hashes do not depend on the program's version, and use a fixed algorithm. A job that was stopped by one release
+//! can therefore be resumed by the next.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,8 +16,8 @@ use oarlock_mapreduce::engine::input::Split;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
-/// A file that a command uses is compared by its contents up to this size. A larger file is
-/// compared by its length and the time of its last change.
+/// The size limit for hashing the contents of a file that a command uses. For a larger file, only its length and
+/// modification time are hashed.
 const HASHED_BYTES_MAX: u64 = 48 << 20;
 
 /// SipHash-1-3 with a zero key, over bytes that are the same on every machine.
@@ -83,7 +84,7 @@ pub(crate) struct Phase {
     settings: u64,
     /// The files that the commands use, each with its hash.
     files: BTreeMap<String, u64>,
-    /// The variables and the patterns in the commands, each with the hash of its value.
+    /// The environment variables and glob patterns that the commands use, each with a hash of what it expands to.
     #[serde(default)]
     surroundings: BTreeMap<String, u64>,
 }
@@ -95,7 +96,8 @@ impl Phase {
         Self { settings: StableHash::hash_json(settings), files, surroundings: BTreeMap::new() }
     }
 
-    /// Adds the `values` of the commands' variables and patterns, each with its description.
+    /// Adds the environment variables and glob patterns that the commands use. Each item of `values` is a name to show
+    /// to the user, and what the variable or pattern expands to.
     pub(crate) fn with_surroundings(
         mut self,
         values: impl Iterator<Item = (String, Vec<u8>)>,
@@ -104,8 +106,8 @@ impl Phase {
         self
     }
 
-    /// Describes for the user how this phase differs from the `earlier` one, with which the job
-    /// began.
+    /// Compares this phase with the `earlier` version that the stopped job ran. Returns a description of a difference
+    /// for the user, or `None` if there is none.
     ///
     /// A file that did not exist earlier does not count as a change, because the job's own commands
     /// may have written it. The exception is a file that a glob pattern matches.
@@ -149,7 +151,7 @@ fn hash_file(path: &Path) -> Option<u64> {
 /// The job whose files are in a workspace.
 pub(crate) enum StoppedJob {
     None,
-    /// A job that stores its identity as this single number; see `run::numbered`.
+    /// A job that was stopped by release 0.1.0, which stored the identity as this single hash; see `run::numbered`.
     Numbered(u64),
     Known(Identity),
 }
@@ -168,7 +170,7 @@ impl StoppedJob {
 mod tests {
     use super::*;
 
-    /// If this fails, the jobs that an earlier release has stopped start over.
+    /// If this test fails, jobs that were stopped by an earlier release can no longer be resumed, and start over.
     #[test]
     fn hashes_are_the_same_in_every_release() {
         // Python's `hash(b'["cat",4]')`, with PYTHONHASHSEED=0, is the same SipHash-1-3.

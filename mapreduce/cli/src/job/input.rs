@@ -18,8 +18,8 @@ const TASKS_WANTED: u64 = 32;
 /// each map task writes a file for each reduce task.
 const TASKS_MAX: u64 = 10_000;
 
-/// The range for the maximum number of files per map task: the first applies if each file needs its
-/// own process, and the second otherwise.
+/// The bounds for the limit on the number of files in one map task. `FILES_PER_TASK_WITH_PROCESS` applies if each file
+/// gets its own process of the map command, and `FILES_PER_TASK` otherwise.
 const FILES_PER_TASK_WITH_PROCESS: RangeInclusive<u64> = 1..=32;
 const FILES_PER_TASK: RangeInclusive<u64> = 256..=8192;
 
@@ -35,8 +35,8 @@ pub(crate) struct JobInput {
 }
 
 impl JobInput {
-    /// Takes the listed `files`. Standard input and pipes are copied into `copies`, because a task
-    /// may run more than once.
+    /// Creates the job's input from `files`. Standard input and pipes can be read only once, but a task may run more
+    /// than once, so they are copied to files in the folder `copies`.
     pub(super) fn new(
         mut files: Vec<InputFile>,
         copies: &Path,
@@ -61,8 +61,9 @@ impl JobInput {
         Ok(Self { files, hash: hash.finish(), requested_task_bytes })
     }
 
-    /// The same files, marked as uncompressed so that they are read as stored. Tasks only
-    /// decompress pieces that are marked as compressed, so workers need no separate option.
+    /// Returns the same input with every file marked as uncompressed, so that tasks read the bytes as they are stored.
+    /// Tasks decompress only input that is marked as compressed, so workers need no separate option for
+    /// `--no-decompress`.
     pub(crate) fn without_decompression(&self) -> Self {
         let as_stored =
             |file: &InputFile| InputFile { packing: Compression::Plain, ..file.clone() };
@@ -76,7 +77,8 @@ impl JobInput {
         self.requested_task_bytes.unwrap_or(default).max(total / TASKS_MAX)
     }
 
-    /// Divides the splits that hold many files, so that small files spread over all workers.
+    /// Subdivides each split (the input of one map task) that contains many files, so that an input of small files is
+    /// spread over all workers.
     pub(crate) fn spread(&self, splits: &[Split], has_process_per_file: bool) -> Vec<Split> {
         let range = if has_process_per_file { FILES_PER_TASK_WITH_PROCESS } else { FILES_PER_TASK };
         let files = self.files.len() as u64;
@@ -88,8 +90,8 @@ impl JobInput {
     }
 }
 
-/// Whether `path` is a regular file without contents. A length of 0 does not prove that: the files
-/// in `/proc` have it too.
+/// Whether `path` is an empty regular file. This tries to read a byte, because files in `/proc` report a length of 0
+/// even though they have contents.
 fn is_empty_file(path: &Path) -> bool {
     path != Path::new(STANDARD_INPUT)
         && path.is_file()

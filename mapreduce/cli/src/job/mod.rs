@@ -37,14 +37,14 @@ use oarlock_cli::{open_files, output, signals};
 pub(super) use start::PlannedJob;
 use workspace::Workspace;
 
-/// The open files that a process of a job may need: a reduce task merges this many at a time.
+/// The number of open files to allow for in a job's process. A reduce task merges up to this many files at a time.
 pub(super) const OPEN_FILES: usize = 256;
 
 /// The interval for updating the progress line and checking for a stop request.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Runs a job. `plan` gets the input and any stopped job in the workspace, and returns the job to
-/// run.
+/// Runs a job to completion. The callback `plan` decides which tasks to run. It receives the input, and the stopped job
+/// that an earlier run may have left in the workspace.
 pub(super) fn run(
     args: &JobArgs,
     plan: impl FnOnce(&JobInput, &StoppedJob) -> anyhow::Result<PlannedJob> + Send + 'static,
@@ -131,7 +131,8 @@ impl JobRunner<'_> {
         let (sender, result) = bounded(1);
         let body = move || {
             let value = step(&workspace);
-            // The main thread must be the last owner, so that it removes a temporary workspace.
+            // Release the workspace before sending the result, so that the main thread holds the last reference. A
+            // temporary workspace is then removed on the main thread, before the program exits.
             drop(workspace);
             let _ = sender.send(value);
         };
@@ -184,7 +185,8 @@ impl JobRunner<'_> {
         fs::write(path, page).with_context(|| path.display().to_string())
     }
 
-    /// Keeps the workspace of a failed job if its map tasks can be used again, and says so.
+    /// Cleans up after a job has failed, and returns the error to report. If the finished map tasks can be reused by
+    /// another run, the workspace is kept, and the error says so.
     fn after_failure(
         &self,
         error: JobError,

@@ -27,8 +27,8 @@ pub(super) fn open(
     log: &Path,
     secret: Option<Secret>,
 ) -> anyhow::Result<(JobLog, CoordinatorListener)> {
-    // Numbering the sorted addresses gives every coordinator the same ids. The list of peers may
-    // name this machine too.
+    // Assign the Raft ids in the sorted order of the addresses, so that every coordinator computes the same ids. The
+    // set removes the duplicate if `peers` includes this machine.
     let mut addresses: BTreeSet<String> = peers.iter().cloned().collect();
     addresses.insert(own_address.to_owned());
     let members: BTreeMap<PeerId, String> = (1..).map(PeerId).zip(addresses).collect();

@@ -23,7 +23,8 @@ pub(crate) struct PlannedJob {
     /// The same program for the workers of this process.
     pub(crate) program: Arc<dyn Program>,
     pub(crate) reduces: u32,
-    /// `None` if this is the [numbered](StoppedJob::Numbered) job that the workspace holds.
+    /// The job's identity, to be stored in the workspace. `None` when resuming a job of release 0.1.0, whose identity
+    /// is already stored as [a number](StoppedJob::Numbered).
     pub(crate) identity: Option<Identity>,
     /// Called after a failure. Returns whether the map command has to change, which invalidates the
     /// finished map tasks.
@@ -44,7 +45,8 @@ pub(super) fn start(
         announce_reuse("resuming the stopped job", workspace);
         Some(Reuse::AllTasks)
     };
-    // Several coordinators would have to agree on a restart, so they resume only the same job.
+    // Reusing only the map tasks means restarting the job with a new reduce command, and several coordinators would
+    // have to agree on that. With peers, a job is therefore resumed only if nothing has changed.
     let reuse = reuse.filter(|&reuse| reuse == Reuse::AllTasks || !args.has_peers());
     let store_identity = || identity.iter().try_for_each(|it| workspace.store_identity(it));
     if reuse.is_none() {
@@ -70,15 +72,16 @@ pub(super) fn start(
     }
 
     let mut log = JobLog::alone(workspace.log().as_deref())?;
-    // A worker may still be waiting at this address for an earlier job, and has that job's scripts.
-    // Deriving the cluster id from the job's identity makes this job reject that worker.
+    // A worker of an earlier job may still be trying to reconnect to this address, and would run that job's scripts.
+    // Deriving the cluster id from this job's identity makes the coordinator reject such a worker.
     log.cluster_id = identity.as_ref().map_or(log.cluster_id, Identity::number);
 
     let mut job = match reuse {
         Some(reuse) => {
             let job = RunningJob::restart(log, splits, recipe, program, &options, reuse)?;
-            // Store the new identity only after the log has recorded that the earlier reducer's
-            // results are invalid. After a crash in between, they must not be reused.
+            // Store the new identity only now that `restart` has logged that the old reduce results are invalid. In the
+            // opposite order, a crash between the two steps would let the next run reuse those results for the new
+            // reduce command.
             store_identity()?;
             job
         }
@@ -95,8 +98,10 @@ fn announce(address: &str) {
     output::remark(format!("workers can join: oarlock mr worker --join {address}"));
 }
 
-/// Decides which finished tasks in `workspace` are valid for the job with `identity`, and tells
-/// the user. A phase that is reused keeps the identity that it began with.
+/// Compares the new job's `identity` with that of the stopped job in `workspace`, to decide which finished tasks can be
+/// reused. Tells the user the outcome. Returns `None` if the job must start from scratch.
+///
+/// For each phase (map or reduce) that is reused, `identity` is updated to the hashes that the stopped job stored.
 fn reusable_tasks(identity: &mut Identity, workspace: &Workspace) -> Option<Reuse> {
     let stopped = match workspace.stopped_job() {
         StoppedJob::None => return None,
@@ -127,8 +132,8 @@ fn reusable_tasks(identity: &mut Identity, workspace: &Workspace) -> Option<Reus
     Some(Reuse::AllTasks)
 }
 
-/// Prints `message`, and explains how to start over, because a command may have dependencies that the
-/// job cannot detect.
+/// Prints `message`, which says that finished tasks are reused, and explains how to start over instead. The user may
+/// need that, because a command can depend on things whose changes the job cannot detect.
 fn announce_reuse(message: &str, workspace: &Workspace) {
     output::remark(format!(
         "{message}; finished tasks are reused, so if they would now give other results, remove {} to \

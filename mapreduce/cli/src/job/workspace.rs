@@ -1,8 +1,8 @@
 //! The folder that holds a job's files while it runs, and the publishing of its output.
 //!
-//! With `--output DIR` the workspace is `.DIR.job`, beside `DIR`. It outlives a job that is stopped
-//! or fails, so that the job can resume. `DIR` appears by a rename once it is complete. Without
-//! `--output` the workspace is a temporary folder, and the output goes to standard output.
+//! With `--output DIR`, the workspace is the folder `.DIR.job` next to `DIR`. It is kept if the job is stopped or
+//! fails, so that the job can resume. `DIR` itself is created by an atomic rename when the output is complete. Without
+//! `--output`, the workspace is a temporary folder, and the output goes to standard output.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -24,7 +24,8 @@ const LOG: &str = "log";
 /// The folder for the copies of standard input and of pipes.
 const COPIES: &str = "streams";
 
-/// How often removing the workspace is tried. A late worker may add a file meanwhile.
+/// The number of attempts to remove the workspace. An attempt can fail if a worker that is still running adds a file at
+/// the same time.
 const REMOVE_TRIES: usize = 3;
 
 pub(super) struct Workspace {
@@ -148,7 +149,8 @@ impl Workspace {
 
     /// Makes `parts` appear as `part-00000`, `part-00001` and so on in the folder `target`.
     fn publish_folder(&self, parts: &[&Path], target: &Path) -> anyhow::Result<()> {
-        // The parts are linked and not moved, so that a process that is killed here can resume.
+        // Hard-link the files instead of moving them. If the process is killed here, the originals are still in place,
+        // and the job can resume.
         let staged = self.folder.join("output");
         if staged.exists() {
             fs::remove_dir_all(&staged)?;

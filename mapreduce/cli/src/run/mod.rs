@@ -23,7 +23,8 @@ use split::SplitMode;
 use super::inputs;
 use super::job::{self, Identity, JobArgs, JobInput, Phase, PlannedJob, StoppedJob, hash_splits};
 
-/// The maximum total size of the attached files, which are sent in one message.
+/// The maximum total size of the scripts and other files that are sent to remote workers. They all have to fit into one
+/// message.
 const ATTACHED_BYTES_MAX: usize = 48 << 20;
 
 /// Run a map and a reduce command over files.
@@ -184,8 +185,8 @@ impl Args {
             surroundings_of(command, here).into_iter().chain(given)
         };
         let map_settings = (&self.map, &self.combine, self.reducers, self.keys(), self.split);
-        // Without `--no-decompress`, the settings must hash as in releases that lack the flag, so
-        // that a stopped job resumes after an upgrade.
+        // Include `--no-decompress` in the hash only if it is given. The hash then stays the same as in releases that
+        // lack the flag, so a job that they stopped can resume after an upgrade.
         let map = if self.no_decompress {
             Phase::new(&(map_settings, "no-decompress"), map_files)
         } else {
@@ -229,8 +230,11 @@ impl Args {
         Ok(self.planned(splits, Recipe::Streaming(streaming), program, Some(identity)))
     }
 
-    /// Plans the job as release 0.1.0 does, if that release has begun it. Its finished map tasks
-    /// have their records in the layout of [`Recipe::Commands`].
+    /// If the `stopped` job was started by release 0.1.0 with the same arguments, plans it exactly as that release did,
+    /// so that it can resume. Otherwise returns `None`.
+    ///
+    /// The plan must use [`Recipe::Commands`], because the finished map tasks have written their records in that
+    /// recipe's format.
     fn resume_numbered(
         &self,
         input: &JobInput,
@@ -269,8 +273,11 @@ impl Args {
         PlannedJob { splits, recipe, program, reduces, identity, is_map_faulty }
     }
 
-    /// The files that the map phase uses, and those that the reduce phase uses. A `--file` counts
-    /// for both, unless the reduce command is seen to use it and the others are not.
+    /// Returns the files that the map phase depends on, and those that the reduce phase depends on.
+    ///
+    /// A file given with `--file` is added to both sets, because any command might read it. The exception is a file
+    /// that is found to be used by the reduce command, but not by the map or combine command. It belongs only to the
+    /// reduce phase.
     fn files_of_phases(&self, here: &Path) -> (BTreeSet<PathBuf>, BTreeSet<PathBuf>) {
         let used_by = |command: &String| files_used_by(command, here);
         let mut map: BTreeSet<_> =
@@ -287,15 +294,16 @@ impl Args {
         (map, reduce)
     }
 
-    /// The variables that workers on other machines compare with their own.
+    /// The environment variables that the commands use. A worker on another machine compares them with its own
+    /// environment.
     fn variables_for_remote_workers(&self, streaming: &Streaming, here: &Path) -> Vec<Variable> {
         let variables = streaming.used_variables(here);
         if !self.job.has_peers() {
             return variables;
         }
 
-        // All coordinators must have the same recipe, so it cannot depend on each machine's values
-        // of the variables.
+        // All coordinators must produce an identical job description, so it must not depend on one machine's
+        // environment. Skip the comparison, and warn the user instead.
         for Variable { name, .. } in
             variables.iter().filter(|it| std::env::var_os(&it.name).is_some())
         {

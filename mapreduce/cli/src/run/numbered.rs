@@ -1,8 +1,8 @@
-//! Recognises a stopped job whose workspace identifies it by a single number, as release 0.1.0
-//! writes it.
+//! Recognises a job that was stopped by release 0.1.0. That release stored a job's identity in the workspace as a
+//! single number.
 //!
-//! That number is the standard library's default hash of the job. Rust specifies neither the
-//! algorithm nor the bytes that `Hash` feeds it, so this file reimplements both, and must never
+//! The number is the hash of the job's description, computed with the standard library's default hasher. Rust specifies
+//! neither that algorithm nor the bytes that `Hash` feeds to it, so this file reimplements both. Its results must never
 //! change.
 
 use std::collections::BTreeMap;
@@ -22,11 +22,11 @@ const VERSION: &str = "0.1.0";
 /// The index of `Recipe::Commands` among the variants of its enum.
 const RECIPE_VARIANT: usize = 2;
 
-/// The files in these folders are not part of such a job.
+/// Release 0.1.0 did not attach files in these folders to a job, so they do not affect the hash.
 const SYSTEM_FOLDERS: [&str; 6] = ["/bin", "/dev", "/opt", "/proc", "/sbin", "/usr"];
 
-/// If the job that these arguments describe hashes to `number`, returns its commands with their
-/// files attached.
+/// Checks whether the job described by these arguments has the hash `number`, as release 0.1.0 computes it. If so,
+/// returns `commands` with the contents of the files that they use attached.
 pub(super) fn recognise(
     number: u64,
     commands: Commands,
@@ -70,7 +70,8 @@ impl DerivedHash {
         }
     }
 
-    /// The names of the path's components, and then a number that mixes their lengths.
+    /// Hashes `path` as `Path`'s `Hash` does: the name of each component, followed by a number that is derived from the
+    /// names' lengths.
     fn path(&mut self, path: &Path) {
         let mut lengths: usize = 0;
         for component in path.components().filter(|component| *component != Component::RootDir) {
@@ -96,8 +97,8 @@ impl DerivedHash {
     }
 }
 
-/// Attaches the files that belong to such a job: `extra`, and those that a blank-separated word of
-/// a command names. `None` if one cannot be read.
+/// Adds file contents to `commands`, choosing the files as release 0.1.0 did: the `extra` files, and every file that is
+/// named by a whitespace-separated word of a command. Returns `None` if a file cannot be read.
 fn attach_files(mut commands: Commands, extra: &[PathBuf]) -> Option<Commands> {
     let mut files = BTreeMap::new();
     for path in extra {

@@ -1,10 +1,12 @@
 //! Decides which lines of the input one process of the map command reads.
 //!
-//! Splitting a large file lets all workers share it, and grouping small files saves starting a
-//! process for each. Both change the result of a command that treats a file's first line specially,
-//! or that uses the file's name. So by default, a file is not split if it is a table or if the
-//! command expects a header. Small files are grouped only for a command that is known to process
-//! each line independently. A binary file has no lines, and is never split or grouped.
+//! Splitting a large file lets all workers share it, and grouping small files avoids starting a process for each.
+//! However, both change the result of a command that treats a file's first line specially, or that uses the file's
+//! name.
+//!
+//! The defaults are therefore cautious. A file is not split if it looks like a table, or if the command seems to expect
+//! a header. Small files are grouped only for a command that is known to process each line independently. A binary file
+//! has no lines, and is never split or grouped.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, Read as _};
@@ -17,7 +19,8 @@ use oarlock_mapreduce::job::Commands;
 
 use crate::job::JobInput;
 
-/// With fewer small files than this, a process for each file costs too little to matter.
+/// The minimum number of small files for grouping them. With fewer, starting one process per file costs too little to
+/// matter.
 const SHARING_FILES_MIN: usize = 200;
 
 /// A file is small up to this length.
@@ -66,8 +69,8 @@ pub(super) enum SplitMode {
     Header,
 }
 
-/// Divides the input into splits of about equal size, and warns if that may affect a header. The
-/// `binary_files` are not split. The `commands` run in `here`.
+/// Divides the input into splits of about equal size, one for each map task. Warns if splitting may separate a table's
+/// rows from its header. The `binary_files` are never split. `here` is the working directory of the `commands`.
 pub(super) fn plan(
     input: &JobInput,
     binary_files: &BTreeSet<PathBuf>,
@@ -99,8 +102,9 @@ pub(super) fn plan(
     Ok(splits)
 }
 
-/// Returns those of the `large` files that stay whole when `--split` is not given. Header detection
-/// is only a heuristic, so the user is also warned about files that are split.
+/// Chooses which of the `large` files must not be split under `--split auto`, the default. These are the files that
+/// seem to have a header. That detection is only a heuristic, so the user may also be warned about the files that are
+/// split.
 fn whole_by_default<'a>(
     large: &[&'a InputFile],
     input: &JobInput,
@@ -151,7 +155,8 @@ fn expects_header(source: &str) -> bool {
     })
 }
 
-/// The path and the first line of each file that `splits` cut.
+/// Reads the header (the first line) of each file that `splits` divide among several tasks. Returns pairs of path and
+/// header.
 pub(super) fn headers(splits: &[Split]) -> anyhow::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     let pieces = splits.iter().flat_map(|split| &split.pieces);
     let cut_files: BTreeSet<_> =
@@ -185,8 +190,9 @@ fn is_table(file: &InputFile) -> bool {
             .is_some_and(|head| has_header(&String::from_utf8_lossy(&head)))
 }
 
-/// Whether the first line of `text` names columns: it has at least two names, most rows below have
-/// as many fields, and no name is among the values of its column.
+/// Whether the first line of `text` looks like a header. That requires at least two fields, of which at least half look
+/// like column names. In addition, more than 90% of the rows below must have at least as many fields, and must not
+/// repeat a column's name in that column.
 fn has_header(text: &str) -> bool {
     let lines: Vec<_> = text.lines().take(HEAD_ROWS).collect();
     let [first, rows @ ..] = &lines[..] else { return false };
@@ -214,8 +220,9 @@ fn has_header(text: &str) -> bool {
     })
 }
 
-/// Whether the input has many small files, and they may share processes of the map command, which
-/// runs in `here`. If they may not, tells the user how to ask for it.
+/// Decides whether one process of the map command may read several small files. That is done only if the input has many
+/// small files, and the command is known to treat each line independently. If there are many but the command is not
+/// known to be safe, suggests `--split lines` to the user. `here` is the command's working directory.
 pub(super) fn may_share_processes(input: &JobInput, commands: &Commands, here: &Path) -> bool {
     let is_small = |file: &&InputFile| matches!(file.bytes, Some(1..=SMALL_FILE_BYTES));
     let count = input.files.iter().filter(is_small).count();
@@ -223,7 +230,8 @@ pub(super) fn may_share_processes(input: &JobInput, commands: &Commands, here: &
         return false;
     }
 
-    // A zero byte makes `grep` drop the rest of its input, which would include the later files.
+    // After a zero byte, `grep` treats its input as binary and stops printing matches. In a shared process, that would
+    // also lose the matches in the following files.
     let is_safe_for_grep = |file: &InputFile| {
         file.bytes <= Some(SMALL_FILE_BYTES) && has_zero_byte(file) == Some(false)
     };

@@ -7,8 +7,7 @@ use super::table::PADDING;
 pub(super) struct Layout {
     /// Whether lines end with carriage returns alone.
     pub(super) has_return_ends: bool,
-    /// One layout for each counted column of a table. All of them split the text into the same
-    /// rows.
+    /// For a CSV table, one layout for each counted column. All of them split the text into the same rows.
     pub(super) csv: Vec<CsvLayout>,
     pub(super) json: JsonFraming,
 }
@@ -19,7 +18,7 @@ pub(super) struct CsvLayout {
     /// The column that is counted, from 0.
     pub(super) column: usize,
     pub(super) syntax: CsvSyntax,
-    /// The number of fields in the header. A row with more is suspect.
+    /// The number of fields in the header. A row with more fields causes a warning.
     pub(super) width: usize,
     /// `None` if the table has no header.
     pub(super) header: Option<HeaderMark>,
@@ -30,7 +29,7 @@ pub(super) struct CsvLayout {
 /// How the text of a table is cut into fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct CsvSyntax {
-    /// The byte between fields. A table of one column has a line feed here.
+    /// The byte that separates fields. For a table with a single column this is a line feed, so that no row is split.
     pub(super) delimiter: u8,
     /// Whether blanks around fields are padding, as in `1, Oslo`.
     pub(super) is_padded: bool,
@@ -49,7 +48,7 @@ pub(super) struct HeaderMark {
 /// A fingerprint of a header's column names, for recognising them in a different order.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct NamesMark {
-    /// The beginning of the counted column's name, in the first `prefix_bytes` bytes.
+    /// The start of the counted column's name. Only the first `prefix_bytes` bytes of the array are used.
     pub(super) prefix: [u8; 16],
     pub(super) prefix_bytes: usize,
     /// The checksum of that column's whole name.
@@ -84,7 +83,7 @@ pub(super) struct InputProblem {
 /// The result of a search for keys.
 #[derive(Default)]
 pub(super) struct Found {
-    /// The number of offsets that were written to the spans: two for each key.
+    /// How many offsets were written to the caller's `spans` vector. Each key takes two: its start and its end.
     pub(super) span_numbers: usize,
     /// Records that may have been misread: the first one of each kind.
     pub(super) suspects: Vec<InputProblem>,
@@ -92,7 +91,8 @@ pub(super) struct Found {
     pub(super) skipped: Option<(InputProblem, u64)>,
 }
 
-/// Whole records, followed by the keys that had to be rewritten, for example to undo escapes.
+/// A buffer of complete input records. Most keys are ranges of these records. A key that had to be rewritten, for
+/// example to undo escapes, is appended after the records.
 #[derive(Default)]
 pub(super) struct Block {
     /// The records and the rewritten keys. At least [`PADDING`] bytes follow them.
@@ -103,7 +103,7 @@ pub(super) struct Block {
     pub(super) end: usize,
     /// The layout at the beginning of the block.
     pub(super) layout: Layout,
-    /// The offset of the block in the decoded text of its piece.
+    /// The offset of the block in the decoded text of its `Piece`, the part of a file that it was read from.
     pub(super) offset: u64,
 }
 

@@ -1,11 +1,12 @@
-//! The work of one counting thread: it takes blocks from the feed, and adds their keys to its
-//! tally.
+//! The work of one counting thread. It takes blocks of input from the shared `Feed`, and adds their keys to its own
+//! counts, a `Tally`.
 //!
-//! The JSON path `t[0]` is ambiguous: it may mean element 0 of the array `t`, or literally a member
-//! named `t[0]`. The literal meaning applies only if no record in the whole input has such an
-//! element. That is known only at the end, and standard input cannot be read twice. So a thread
-//! counts both meanings until it finds such an element. Until then, the only key in its first tally
-//! is `null`, so the two tallies need no more memory than one.
+//! The JSON path `t[0]` is ambiguous. It normally means element 0 of the array `t`. If no record in the whole input has
+//! such an element, it is taken literally instead, as a member named `t[0]`.
+//!
+//! Which meaning applies is known only at the end, and standard input cannot be read twice. A thread therefore keeps a
+//! tally for each meaning until it finds a match for the normal one. Until then, the only key in the normal tally is
+//! `null`, so the two tallies need no more memory than one.
 
 use std::sync::Arc;
 
@@ -27,8 +28,9 @@ pub(super) struct Counter<'a> {
     record_bytes_max: usize,
     steps: Steps<'a>,
     pub(super) tally: Tally<'a>,
-    /// The tally for the literal meaning of the path. It is kept as long as `tally` has no match.
-    /// An error in it fails the count only if that meaning is finally used.
+    /// The counts for the literal meaning of the JSON path. They are dropped as soon as a record matches the normal
+    /// meaning. An error is stored here instead of being returned, because it matters only if the literal meaning is
+    /// used in the end.
     literal_tally: Option<Result<Tally<'a>, Error>>,
 }
 
@@ -96,8 +98,8 @@ impl<'a> Counter<'a> {
         Ok(())
     }
 
-    /// Replaces the tally with the one for the literal meaning of the path, after no thread has
-    /// found a match for the usual meaning. Keeps the warnings about the files.
+    /// Replaces `tally` with the counts for the literal meaning of the JSON path. This is called if no thread has found
+    /// a match for the normal meaning. The warnings about the input files are kept.
     pub(super) fn switch_to_literal_path(&mut self) -> Result<(), Error> {
         if let Some(mut tally) = self.literal_tally.take().transpose()? {
             tally.findings.warnings.append(&mut self.tally.findings.warnings);

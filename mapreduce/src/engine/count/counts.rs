@@ -1,7 +1,8 @@
-//! The result of a count: the sorted runs of all threads, which are merged when they are read.
+//! The result of a count. It consists of *runs*, lists of counts sorted by key, from all threads. The runs are merged
+//! when the result is read.
 //!
-//! The keys are divided into ranges. Each thread merges its ranges without locks, and the caller
-//! receives the results of the ranges in order.
+//! To merge in parallel, the key space is divided into ranges. Each thread merges its own ranges without locks, and the
+//! caller receives the merged ranges in key order.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind, Write};
@@ -14,11 +15,13 @@ use super::table::{Key, Sorted};
 use crate::engine::input::Warning;
 use crate::engine::runs::{FileCursor, Merge, Records, RunReader, read_number, write_number};
 
-/// To choose the bounds of the ranges, one in this many keys of a run in memory is sampled.
+/// The boundaries of the key ranges are chosen from a sample of the keys. This is the sampling interval for a run that
+/// is in memory.
 const KEYS_PER_SAMPLE: usize = 512;
 
-/// A range spans at most this many samples per run. That keeps each range's result small, while
-/// only few blocks of a spill file have to be read for two ranges.
+/// Limits the size of a key range: it contains at most this many sampled keys, multiplied by the number of runs. Small
+/// ranges keep each range's result small. Much smaller ones would be wasteful, because a block of a spill file that
+/// straddles two ranges is read twice.
 const SAMPLES_PER_RUN_MAX: usize = 8;
 
 /// Each thread gets at least this many ranges, so that the threads finish at about the same time.
@@ -35,12 +38,14 @@ pub struct Counts {
     pub total: u64,
     /// The number of cells in a key.
     pub(super) columns: usize,
-    /// The keys that repeated headers of tables would give.
+    /// The keys that would be counted if a table's header were repeated among its rows. They are used to warn about
+    /// repeated headers.
     pub(super) column_names: Vec<Vec<u8>>,
     pub(super) warnings: Vec<Warning>,
 }
 
-/// Counts that are sorted by key: all of one thread, or those of one of its spills.
+/// A list of counts, sorted by key. It is either a thread's final hash table, or a file to which the thread spilled a
+/// full table.
 pub(super) enum Run {
     Memory(Sorted),
     File(Spill),
@@ -184,7 +189,8 @@ pub(super) struct KeyRange<'a> {
     to: Option<&'a [u8]>,
     /// The key that was returned last.
     key: Vec<u8>,
-    /// The key after it. Its first record has been read, which had `next_count`.
+    /// The key that follows `key`. Its first record has already been read from the merge, and `next_count` is that
+    /// record's count.
     next: Vec<u8>,
     next_count: u64,
 }

@@ -1,4 +1,5 @@
-//! Searches the keys of a result for signs that the user intended to count something different.
+//! Looks for signs that the result is not what the user intended, such as keys that differ only in case, or a header
+//! that was counted as data.
 //!
 //! The search examines only the distinct keys, not the input, so it adds almost nothing to the time
 //! of a count.
@@ -10,10 +11,11 @@ use super::keys::Keys;
 use super::rewrite::CELL_SEPARATOR;
 use crate::engine::spelling::{Difference, KeySample};
 
-/// All keys are compared if no thread has found more than this many.
+/// If no thread has found more distinct keys than this, all keys are checked for spelling variants. Otherwise only a
+/// sample is checked.
 const COMPARED_KEYS_MAX: usize = 50_000;
 
-/// A larger result is sampled in windows of this many keys.
+/// The sample of a larger result consists of a few windows, each with this many consecutive keys.
 const WINDOW_KEYS: usize = 1000;
 
 impl Counts {
@@ -52,7 +54,8 @@ impl Counts {
         Ok(doubts)
     }
 
-    /// The cell of `key` in `column`. A key of one column may contain the separator.
+    /// Extracts the value of `column` from `key`, which joins the values of all counted columns with tabs. If only one
+    /// column is counted, the key is returned whole, even if it contains a tab.
     fn cell<'a>(&self, key: &'a [u8], column: usize) -> &'a [u8] {
         key.splitn(self.columns, |&byte| byte == CELL_SEPARATOR).nth(column).unwrap_or_default()
     }
@@ -77,8 +80,9 @@ impl Counts {
             return Ok(sample);
         }
 
-        // Take a key from the middle, and sample a window after each of its spelling variants.
-        // These windows are likely to contain variants of the same keys.
+        // Spelling variants of a key sort far apart, so a single window of consecutive keys would miss them. Instead,
+        // take a key from the middle of the result, and start a window at each of its variants (with a leading blank,
+        // in lower case, and so on). These windows are likely to contain variants of the same keys.
         let mut bounds = self.bounds();
         let middle = bounds.drain(bounds.len() / 2..).next().unwrap_or_default();
         let middle = middle.trim_ascii_start();
@@ -94,8 +98,8 @@ impl Counts {
     /// The warning if the name of the counted column is among the keys.
     fn repeated_header(&self) -> io::Result<Option<String>> {
         for name in &self.column_names {
-            // Files that were concatenated with `cat` keep their byte-order marks. A quote after
-            // such a mark is part of the cell.
+            // If CSV files were concatenated with `cat`, a repeated header may start with a byte-order mark. Quotes
+            // after the mark are not at the start of the field, so they remain part of the key.
             let marked = |quote: &[u8]| ["\u{feff}".as_bytes(), quote, name, quote].concat();
             for key in [name.clone(), marked(b""), marked(b"\"")] {
                 let mut range = KeyRange::new(&self.runs, &key, None)?;

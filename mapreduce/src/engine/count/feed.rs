@@ -1,8 +1,8 @@
-//! Hands the pieces of the input to the threads, block by block.
+//! Distributes the input among the counting threads, one block at a time.
 //!
-//! A thread takes a reader, reads one block, gives the reader back, and only then counts the block.
-//! So several threads count even a single compressed file, and take turns at decompressing it. No
-//! more readers are open than there are threads.
+//! Each piece of the input (a file, or a part of one) has one reader. A thread takes a reader, reads one block, and
+//! gives the reader back before it counts that block. Several threads can therefore work on a single compressed file:
+//! they take turns at decompressing, and count in parallel. There are never more open readers than threads.
 
 use std::collections::VecDeque;
 
@@ -37,8 +37,9 @@ impl Feed {
         Self { reading: reading.clone(), state: Mutex::new(state), changed: Condvar::new() }
     }
 
-    /// The reader of the next block, or `None` when all input has been read. The caller must then
-    /// call [`give_back`](Self::give_back) or [`end`](Self::end).
+    /// Takes a reader for the caller's exclusive use, and waits for one if necessary. Returns `None` when all input has
+    /// been read. A caller that gets a reader must afterwards call [`give_back`](Self::give_back) or
+    /// [`end`](Self::end).
     pub(super) fn take(&self) -> Result<Option<BlockReader>, Error> {
         let mut state = self.state.lock();
         let piece = loop {
@@ -77,8 +78,8 @@ impl Feed {
         self.changed.notify_all();
     }
 
-    /// A guard that stops all threads if its own thread fails or panics. That thread may hold a
-    /// reader for which the others would wait for ever.
+    /// Returns a guard that stops the feed, and with it all counting threads, if the calling thread fails or panics.
+    /// The failed thread may hold a reader, and the other threads would otherwise wait for that reader forever.
     pub(super) fn stop_unless_done(&self) -> StopGuard<'_> {
         StopGuard { feed: self, is_done: false }
     }

@@ -24,7 +24,7 @@ pub(super) struct Findings {
     skipped: Option<(Suspect, u64)>,
     /// Whether a record had the field or path that is counted.
     pub(super) has_match: bool,
-    /// What to report if no thread finds such a record. It is not merged.
+    /// The error to report if no thread finds a record with that field or path. `merge` ignores this field.
     pub(super) mismatch: Option<Mismatch>,
 }
 

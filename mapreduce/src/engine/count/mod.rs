@@ -58,12 +58,12 @@ use super::input::{self, InputFile, Warning};
 /// Large files are cut into pieces of this length, so that several threads can read at once.
 const PIECE_BYTES: u64 = 8 << 20;
 
-/// If files are this long on average, all their heads are checked before counting begins. Smaller
-/// files take hardly longer to count than to check.
+/// If the average file has at least this size, the start of every file is checked for non-text formats before counting
+/// begins. For smaller files, an early check would take almost as long as the count itself.
 const CHECKED_FILE_BYTES_MIN: u64 = 4 << 20;
 
-/// The maximum number of column names that are searched for among the keys. There are several if
-/// the tables name the counted column differently.
+/// The maximum number of column names to look for in the result when checking for repeated headers. There is more than
+/// one name if the input files name the counted column differently.
 const COLUMN_NAMES_MAX: usize = 10;
 
 const LITERAL_PATH: &str = "no JSON record has the array elements that the path names, so its \
@@ -125,8 +125,10 @@ pub fn count_as(
     })
 }
 
-/// Merges the findings of all `counters`. If no record has the field or path, switches to the
-/// literal meaning of the JSON path, and fails if no record has that either.
+/// Merges the warnings and totals of all counting threads.
+///
+/// If no record had the requested field or JSON path, this switches to the counts for the path's literal meaning, in
+/// which `t[0]` is a member's name. If no record matches that either, it fails.
 fn merge_findings(counters: &mut [Counter]) -> Result<Findings, Error> {
     let has_match = |counters: &[Counter]| counters.iter().any(|it| it.tally.findings.has_match);
     let mut findings = Findings::default();

@@ -16,7 +16,8 @@ const OTHER_BYTES: usize = 24 << 20;
 /// With a smaller table, a thread would do little but spill.
 const TABLE_BYTES_MIN: usize = 4 << 20;
 
-/// Offsets in a block have 32 bits, and rewritten keys may follow its records.
+/// The upper limit for the length of a record. Offsets within a block are 32-bit numbers, and a block also needs space
+/// for rewritten keys after its records.
 const RECORD_BYTES_MAX: usize = 1 << 30;
 
 /// The address space that a thread reserves: its stack, and the 64 MiB of its arena in glibc.
@@ -75,8 +76,8 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// Uses the values of `options`, reduced as necessary to fit an address space limit. Exceeding
-    /// that limit would abort the process.
+    /// Divides the memory in `options` among the threads. If the process has an address space limit (`ulimit -v`), the
+    /// number of threads and the memory are reduced to fit, because exceeding that limit would abort the process.
     pub(super) fn new(options: &Options) -> Self {
         let mut threads = options.threads.max(1);
         let mut memory = options.memory;
@@ -87,8 +88,8 @@ impl Budget {
             let space = space.saturating_sub(threads * THREAD_ADDRESS_BYTES).max(space / 4);
             // A vector that grows reserves up to twice the memory that it uses.
             memory = memory.min(space / 2);
-            // A record is copied to the block, the table, the merge and the output, all of which
-            // are such vectors.
+            // A record is copied four times: into the block, the hash table, the merge and the output. Each of those is
+            // a vector that may reserve twice what it uses.
             record_bytes_max = record_bytes_max.min(space / threads / 12);
         }
 

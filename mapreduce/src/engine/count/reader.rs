@@ -36,7 +36,8 @@ impl BlockReader {
     pub(super) fn open(piece: Piece, reading: &Reading) -> Result<Self, Error> {
         let encoding = reading.encoding;
         let text = Decoded::open(&piece, encoding)?;
-        // Only files with the default layout are cut into pieces.
+        // A piece in the middle of a file has no head from which to detect the layout. It needs none, because only
+        // files with the default layout are cut into pieces.
         let layout = (piece.start > 0).then(Layout::default);
         let source = Arc::new(Source { piece, encoding });
         Ok(Self {
@@ -146,7 +147,8 @@ impl BlockReader {
 
         let text = match memchr::memchr_iter(b'\n', rest).count() {
             0 => why.to_owned(),
-            // One line may hold a whole array, and a lost quote hides where its records end.
+            // Report bytes instead of lines, because a single line may hold a whole JSON array. With a missing quote,
+            // the number of skipped records is unknown too.
             1 => format!("skipped the last {} bytes: {why}", rest.trim_ascii_end().len()),
             lines => format!("skipped the last {lines} lines: {why}"),
         };
@@ -181,8 +183,9 @@ impl BlockReader {
         Ok(filled)
     }
 
-    /// Returns where the last whole record among the `filled` bytes of `block` ends, or `None` if
-    /// more text is needed. At the head of a file, it finds the layout and removes the header.
+    /// Returns the offset at which the last complete record ends, within the first `filled` bytes of `block`. Returns
+    /// `None` if more text is needed. At the start of a file, this first detects the layout, and removes any header
+    /// from the block.
     fn find_records(
         &mut self,
         block: &mut Block,
@@ -234,8 +237,8 @@ impl Source {
     /// Describes the position `offset` in the decoded text as a line number, or as a byte offset if
     /// the input cannot be read again.
     ///
-    /// Lines are counted only here, by rereading the input, so that normal counting has no
-    /// overhead.
+    /// Line numbers are computed only here, by reading the input again. This keeps line counting out of the normal
+    /// path.
     fn place(&self, offset: u64) -> String {
         match self.line_at(offset) {
             Some(line) => format!("line {line}"),

@@ -18,8 +18,8 @@ pub struct Reading {
     /// Whether the rows of CSV that hold no data are left out: totals, units, ruled lines and
     /// repeated headers.
     pub is_data_only: bool,
-    /// Whether the blanks around the values of a padded table belong to the keys. A value that has
-    /// blanks before its quotes then keeps the quotes, too.
+    /// In a table that is padded with blanks, such as `1, Oslo`, whether those blanks are kept as part of the keys. If
+    /// they are, a quoted value that follows a blank also keeps its quotes.
     pub keeps_padding: bool,
     /// Whether a quote at the beginning of a CSV field opens a quoted field. `None` means yes, but
     /// with a warning if a quoted field seems to contain rows of the table.

@@ -1,5 +1,5 @@
-//! Counts that did not fit into memory: a sorted run in an unnamed temporary file, with an index
-//! that lets a reader begin at any key.
+//! Counts that did not fit into memory. They are written in key order to an unnamed temporary file. An index of the
+//! file's blocks lets a reader start at any key.
 
 use std::fs::File;
 use std::io::{self, BufWriter};
@@ -9,7 +9,8 @@ use std::sync::Arc;
 use super::table::Sorted;
 use crate::engine::runs::{FileCursor, RunReader, RunWriter, write_number};
 
-/// Blocks are small, because each range of the merge reads one partly useless block of each run.
+/// The size of a block in the file. The merge reads each key range from the start of a block, and discards the keys
+/// before the range. Small blocks keep that waste small.
 const BLOCK_BYTES: usize = 16 << 10;
 
 /// The index keeps this many bytes of the first key of each block.
@@ -55,9 +56,8 @@ impl Spill {
 
     /// A reader that begins at `key` or somewhat before it.
     pub(super) fn read_from(&self, key: &[u8]) -> RunReader<FileCursor> {
-        // The index only has key prefixes. A full `key` could sort after the prefix of a block's
-        // first key but before that key itself, and the search would then start too late. So `key`
-        // is truncated in the same way.
+        // Truncate `key` to the length of the prefixes in the index. A full key could sort after the stored prefix of a
+        // block's first key, but before that first key itself. The reader would then start one block too late.
         let key = &key[..key.len().min(KEY_BYTES)];
         let block = self.blocks.partition_point(|(first, _)| **first < *key).saturating_sub(1);
         let offset = self.blocks.get(block).map_or(0, |block| block.1);

@@ -107,8 +107,8 @@ impl Table {
         self.used == 0
     }
 
-    /// Counts the keys of `text` at `spans`. Returns how many numbers of `spans` it has used, which
-    /// is fewer than all if the table is full.
+    /// Counts the keys of `text` whose offsets are in `spans`. Returns how many elements of `spans` it has consumed,
+    /// two per key. If that is fewer than all, the table is full.
     pub(super) fn add(&mut self, text: &[u8], spans: &Spans) -> usize {
         let mut taken = 0;
         let mut batch = [Entry::default(); BATCH];
@@ -244,8 +244,9 @@ impl Table {
         self.slots.clear();
         self.text.clear();
 
-        // An empty table has no entries to move into a second array, so it may now grow to a size
-        // that was not allowed while it had keys.
+        // Double the number of slots now if the memory allows it. Growing a table that has keys needs the old and the
+        // new array at once, but an empty table has nothing to copy. It can therefore reach a size that `has_room` had
+        // refused.
         let is_small = 3 * count * size_of::<Entry>() < self.bytes_max;
         self.slots.resize(if is_small { 2 * count } else { count }, Entry::default());
         self.used = 0;
@@ -255,7 +256,8 @@ impl Table {
 
 /// The keys of a table in sorted order, with their counts.
 pub(super) struct Sorted {
-    /// Here the bytes of keys are stored big-endian, so that the numbers compare as the bytes do.
+    /// The table's entries in key order. Unlike in `Table`, the key bytes are stored big-endian, so that comparing the
+    /// integers compares the keys.
     entries: Vec<Entry>,
     text: Vec<u8>,
 }

@@ -1,5 +1,5 @@
-//! The counts that one thread has made of one kind of keys: a table, and the runs that were
-//! spilled when the table was full.
+//! One thread's counts for one kind of key. They consist of a hash table, and the sorted files to which the table was
+//! spilled each time it was full.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -97,8 +97,8 @@ impl<'a> Tally<'a> {
         !self.spills.is_empty()
     }
 
-    /// Sorts the table, and returns all runs. With `must_spill`, the table goes to a file, too, so
-    /// that its memory is free for the merge.
+    /// Sorts the hash table, and returns all of this thread's counts as sorted runs. If `must_spill` is set, the table
+    /// is written to a file too, which frees its memory for the merge.
     pub(super) fn into_runs(
         mut self,
         must_spill: bool,

@@ -60,8 +60,8 @@ pub fn inspect_bytes(files: &[InputFile]) -> Result<InputReport, Error> {
     })
 }
 
-/// Describes how the bytes that a command receives differ from those stored in the binary `file`,
-/// which begins with `head`.
+/// Returns a clause for the warning about a binary `file`, which says how the bytes that the map command receives
+/// differ from the stored bytes. It is empty if they are the same. `head` is the start of the file's contents.
 fn change_of_bytes(file: &InputFile, head: &[u8]) -> &'static str {
     if file.packing != Compression::Plain {
         ", decompressed unless you give --no-decompress"

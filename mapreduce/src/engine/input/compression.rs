@@ -43,7 +43,8 @@ impl Compression {
             // The second pattern is a skippable frame, with which pzstd begins its files.
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Self::Zstd,
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Self::Xz,
-            // A text could begin with `BZh9`, so the mark of a block or of the end must follow.
+            // Plain text could also begin with `BZh9`, so require the magic number that follows in bzip2: that of a
+            // block, or of the end of the stream.
             [b'B', b'Z', b'h', b'1'..=b'9', rest @ ..]
                 if rest.starts_with(b"1AY&SY") || rest.starts_with(b"\x17rE8P\x90") =>
             {
@@ -80,8 +81,8 @@ impl Compression {
     }
 }
 
-/// Decompresses all members of a gzip file. Unlike flate2's reader of several members, it accepts
-/// the zeros with which tape programs pad a file.
+/// Decompresses all members (concatenated streams) of a gzip file. Unlike flate2's `MultiGzDecoder`, it accepts the
+/// trailing zeros with which tape programs pad a file.
 enum GzipMembers<R> {
     Between(BufReader<R>),
     Member(Box<GzDecoder<BufReader<R>>>),

@@ -75,8 +75,8 @@ pub(super) fn refuse_known_format(head: &[u8], path: &Path) -> Result<(), Error>
     known_format(head, path).map_or(Ok(()), |format| Err(format.refusal(path)))
 }
 
-/// The format of an input that is not text with one byte for each ASCII character, and so cannot
-/// be cut at the byte `\n`.
+/// Returns the input's format if it cannot be split into lines at the byte `\n`: a known binary format, UTF-16, or
+/// other binary data. Returns `None` for ordinary text.
 pub(super) fn format_without_lines(head: &[u8], path: &Path) -> Option<Format> {
     let utf16 = || {
         unmarked_utf16(head)
@@ -139,7 +139,8 @@ fn is_binary(head: &[u8]) -> bool {
     }
 }
 
-/// Arrays of numbers have many short runs of zeros, whereas a log has one long run after a crash.
+/// Whether `bytes` consist mostly of zeros, in many separate runs. That is typical of a binary array of numbers. A log
+/// file can also contain many zeros after a crash, but in one long run.
 fn is_mostly_scattered_zeros(bytes: &[u8]) -> bool {
     const RUNS_MIN: usize = 8;
     let zeros = memchr::memchr_iter(0, bytes).count();
@@ -160,8 +161,8 @@ fn is_utf8(head: &[u8]) -> bool {
     str::from_utf8(head).err().is_none_or(|error| error.error_len().is_none())
 }
 
-/// Recognizes UTF-16 without a byte-order mark. In UTF-16 each ASCII character, such as a blank or
-/// a line end, has a zero byte beside it, and always on the same side.
+/// Detects UTF-16 that has no byte-order mark. In UTF-16, every ASCII character, such as a blank or a line end, is a
+/// pair of bytes of which one is zero. The zero is always in the same position, which gives the byte order.
 pub(super) fn unmarked_utf16(head: &[u8]) -> Option<&'static Encoding> {
     let (pairs, odd_byte) = head.as_chunks::<2>();
     if !odd_byte.is_empty() || memchr::memchr(0, head).is_none() {
@@ -189,8 +190,8 @@ pub(super) fn unmarked_utf16(head: &[u8]) -> Option<&'static Encoding> {
         return None;
     }
 
-    // Ordinary text with a few zero bytes would decode without an error, too, but to Chinese
-    // characters. Alphabets lie below U+2000.
+    // Ordinary 8-bit text with a few zero bytes also decodes as UTF-16 without errors, but it turns into Chinese
+    // characters. So check whether most characters are below U+2000, where the alphabetic scripts are.
     let in_alphabets = pairs.iter().filter(|pair| pair[high_byte] < 0x20).count();
     let is_alphabetic = in_alphabets * 2 > pairs.len();
     let could_be_utf8 = is_utf8(head) && !head.iter().any(|&byte| is_unusual_control(byte));

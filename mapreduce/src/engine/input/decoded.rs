@@ -1,4 +1,4 @@
-//! Reads a piece as UTF-8, whatever its encoding is.
+//! Reads a piece of input (a file, or a range of its lines), and converts it to UTF-8 from whatever encoding it has.
 //!
 //! UTF-16 is detected from the beginning of a file. All other text is examined chunk by chunk,
 //! because a file may have its first accent after a gigabyte of ASCII:
@@ -8,8 +8,8 @@
 //! - In a chunk that mixes UTF-8 with a legacy encoding, only the legacy lines are converted.
 //! - Any other chunk is converted as a whole.
 //!
-//! The legacy encoding is the one that the user named, or else it is guessed once, from the first
-//! chunk that needs it.
+//! A *legacy encoding* is an ASCII-compatible encoding other than UTF-8, such as Windows-1252. The user may name it.
+//! Otherwise it is guessed once, from the first chunk that is not UTF-8.
 
 use std::io::{ErrorKind, Read as _};
 use std::path::PathBuf;
@@ -121,8 +121,8 @@ impl Decoded {
         std::mem::take(&mut self.warnings)
     }
 
-    /// Writes the next chunk to `buffer` from `start` on, and returns where the chunk ends. The
-    /// buffer grows as needed and never shrinks, so that it is not filled with zeros each time.
+    /// Decodes the next chunk into `buffer` at offset `start`, and returns the offset at which the chunk ends. The
+    /// buffer grows as needed but is never truncated, which avoids zeroing it again on every call.
     pub(crate) fn append(&mut self, buffer: &mut Vec<u8>, start: usize) -> Result<usize, Error> {
         let mut end = self.fill(buffer, start)?;
         if self.decoder.as_ref().is_some_and(|decoder| !decoder.encoding().is_ascii_compatible()) {
@@ -203,8 +203,8 @@ impl Decoded {
             }
         }
 
-        // A legacy line may be valid UTF-8 by accident. That is rare in single-byte encodings, but
-        // fairly common in multi-byte ones.
+        // Decide whether the UTF-8 lines are frequent enough to be real, because a line in a legacy encoding can be
+        // valid UTF-8 by accident. That is rare in single-byte encodings, but fairly common in multi-byte ones.
         let is_single_byte = self.decoder.as_ref().is_some_and(|it| it.encoding().is_single_byte());
         let legacy_lines_per_accident = if is_single_byte { 20 } else { 2 };
         utf8_lines * legacy_lines_per_accident >= legacy_lines.len()
@@ -280,7 +280,7 @@ impl Decoded {
     }
 }
 
-/// Where a full chunk can end without cutting a character in two: if possible, after a line.
+/// Returns an offset at which `chunk` can be cut without splitting a character. The end of the last line is preferred.
 fn safe_cut(chunk: &[u8]) -> usize {
     const CHARACTER_BYTES_MAX: usize = 4;
 
@@ -310,8 +310,8 @@ fn is_utf8(bytes: &[u8]) -> bool {
 /// Whether `line`, which is not valid UTF-8, looks like damaged UTF-8, such as a line that was cut
 /// inside a character.
 ///
-/// That is the case if its valid non-ASCII characters have more than twice as many bytes as it has
-/// invalid bytes.
+/// The line is considered damaged UTF-8 if the bytes of its valid non-ASCII characters outnumber its invalid bytes by
+/// more than two to one.
 fn is_damaged_utf8(line: &[u8]) -> bool {
     let mut valid = 0;
     let mut invalid = 0;

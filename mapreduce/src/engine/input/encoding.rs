@@ -91,16 +91,16 @@ pub(super) fn guess<'a>(lines: impl Iterator<Item = &'a [u8]>) -> &'static encod
     detector.guess(None, Utf8Detection::Deny)
 }
 
-/// Whether `byte` is a complete character in every ASCII-compatible encoding. Digits and letters
-/// are not, because Asian encodings use them as trailing bytes.
+/// Whether text can safely be cut after `byte`, because it is a complete character in every ASCII-compatible encoding.
+/// Digits and letters do not qualify, because Asian encodings also use them as the later bytes of a character.
 pub(super) fn is_boundary(byte: u8) -> bool {
     byte < b'0' || byte == b';'
 }
 
 /// Whether `sample` has the Mac Roman byte for á, à, é or ü after a letter.
 ///
-/// In Windows-1252, these bytes are ‡, ˆ, Ž and Ÿ, which are implausible there. Excel on a Mac
-/// writes Mac Roman, and the detector does not support it.
+/// Excel on a Mac writes Mac Roman, which the encoding detector does not support, so it is recognised here. In
+/// Windows-1252, the same bytes are ‡, ˆ, Ž and Ÿ, which are implausible after a letter.
 fn has_mac_letter(sample: &[u8]) -> bool {
     sample.windows(2).any(|pair| {
         matches!(pair, [b'a'..=b'z', 0x87 | 0x88 | 0x8e] | [b'a'..=b'z' | b'A'..=b'Z', 0x9f])

@@ -110,8 +110,8 @@ impl Walk<'_> {
             metadata.as_ref().is_ok_and(|found| self.outputs.contains(&identity(found)));
 
         if is_hidden(&name) {
-            // A hidden output is the job's own working folder. The user does not know it, so it is
-            // not reported.
+            // An output with a hidden name is the job's own working folder. The user did not create it, so skip it
+            // without a report.
             if !is_output {
                 self.listing.skipped.push(Skipped { path, reason: SkipReason::Hidden });
             }
@@ -138,8 +138,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Whether entering `folder` would read files twice, or cause a cycle. If a link is to be
-    /// followed, its target becomes a root.
+    /// Whether `folder` must be skipped because it is a symbolic link whose target would be read twice, or would cause
+    /// a cycle. If the link can be followed, its target is added to `roots`, so that later links to it are skipped.
     fn is_repeated(&mut self, folder: &Path, is_link: bool) -> io::Result<bool> {
         if !is_link {
             return Ok(false);
@@ -149,7 +149,8 @@ impl Walk<'_> {
             self.paths.iter().filter_map(|path| path.canonicalize().ok()).collect()
         });
 
-        // The walk from a root reaches the target unless a hidden folder lies between the two.
+        // If the target is inside one of the `roots`, it is read anyway. The exception is a target in a hidden folder,
+        // which the walk from that root skips.
         let mut is_below_root = false;
         for ancestor in target.ancestors() {
             is_below_root |= roots.contains(ancestor);

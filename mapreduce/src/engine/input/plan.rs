@@ -1,5 +1,5 @@
-//! Divides the input into splits of about equal work: a large file is cut at line ends, and small
-//! files share a split.
+//! Divides the input into *splits* of about equal size, each of which is the input of one map task. A large file is cut
+//! at line ends, and several small files share a split.
 
 use std::fs::File;
 use std::io;
@@ -13,7 +13,8 @@ use super::encoding::Encoding;
 use super::file::{InputFile, Piece};
 use crate::engine::Error;
 
-/// The search for a line end reads this much first, and twice as much each further time.
+/// The search for a line end starts with a read of this size. Each further read is twice as large, up to
+/// `SEARCH_BYTES_MAX`.
 const SEARCH_BYTES_MIN: usize = 4 << 10;
 const SEARCH_BYTES_MAX: usize = 1 << 20;
 
@@ -90,8 +91,10 @@ impl Planner {
     }
 }
 
-/// Cuts `file` into pieces of equal length, each at most a line longer than `piece_bytes`.
-/// `may_cut` is asked only about an uncompressed file that is longer than one piece.
+/// Cuts `file` at line ends into pieces of about equal length. A piece exceeds `piece_bytes` by at most one line.
+///
+/// `may_cut` can veto this, and the file then stays in one piece. It is called only for an uncompressed file that is
+/// longer than `piece_bytes`.
 pub(in crate::engine) fn cut(
     file: &InputFile,
     piece_bytes: u64,

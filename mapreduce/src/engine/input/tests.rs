@@ -217,7 +217,7 @@ fn links_are_followed_once_and_skipped_names_are_recorded() {
     assert_eq!(skipped, expected.map(|(name, reason)| (at(name), reason)));
 }
 
-/// A plan that summed up its split for each file would take minutes here.
+/// Guards against a planner that recomputes the size of the current split for every file, which takes quadratic time.
 #[test]
 fn many_small_files_are_planned_in_linear_time() {
     let file = InputFile { path: "f".into(), bytes: Some(5), packing: Compression::Plain };

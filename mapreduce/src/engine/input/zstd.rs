@@ -82,8 +82,8 @@ fn next_frame(source: &mut BufReader<impl Read>) -> io::Result<Option<FrameDecod
     Ok(None)
 }
 
-/// Decodes blocks until there are bytes to hand out. The decoder keeps a whole window back, so the
-/// first call for a frame may decode up to [`WINDOW_BYTES_MAX`].
+/// Decodes blocks until the decoder has output available. The decoder holds back one whole window of output for
+/// back-references, so the first call for a frame may decode up to [`WINDOW_BYTES_MAX`] bytes.
 fn decode_some(frame: &mut FrameDecoder, source: &mut impl Read) -> io::Result<()> {
     let mut blocks: usize = 0;
     while frame.can_collect() == 0 && !frame.is_finished() {

@@ -32,8 +32,8 @@ impl<W: Write> RunWriter<W> {
         Ok(Self { out, block: vec![0; HEADER_BYTES], block_bytes, written })
     }
 
-    /// The offset of the next block, if the next record will be that block's first. A reader can
-    /// [`resume`](RunReader::resume) there.
+    /// If the next record will start a new block, returns that block's offset. A reader can
+    /// [`resume`](RunReader::resume) at this offset.
     pub(crate) fn block_start(&self) -> Option<u64> {
         (self.block.len() == HEADER_BYTES).then_some(self.written)
     }

@@ -30,12 +30,13 @@ impl<R: io::Read> Records for RunReader<R> {
 
 /// The records of many runs, sorted by key and then by value.
 ///
-/// The merge is a tournament tree of losers. The run with the least record wins. After that run has
-/// advanced, only the matches on the path from its leaf to the root are replayed.
+/// The merge uses a loser tree. Each run is a leaf, and each inner node is a *match*: a comparison that the run with
+/// the smaller current record wins. After the overall winner has advanced to its next record, only the matches between
+/// its leaf and the root are repeated.
 pub struct Merge<R> {
     runs: Vec<R>,
-    /// For each run, whether it has ended, and the first bytes of its key. Comparing these pairs
-    /// decides most matches.
+    /// For each run, whether it has ended, and the first eight bytes of its current key. Most comparisons between runs
+    /// need only these pairs.
     heads: Vec<(bool, u64)>,
     /// The run that lost at each node of the tree. The root is at index 1, and index 0 holds the
     /// overall winner.
@@ -89,8 +90,9 @@ impl<R: Records> Merge<R> {
         Ok(())
     }
 
-    /// Plays the matches from the leaf of `run` to the root. While the tree is being built, the
-    /// winner stops at the first node that has no opponent yet.
+    /// Repeats the comparisons on the path from the leaf of `run` to the root. Each node keeps the loser, and the
+    /// winner moves up. While the tree is being built, the winner stops at the first empty node, to be compared with a
+    /// later run.
     fn play(&mut self, run: usize) {
         let mut winner = run;
         let mut node = usize::midpoint(run, self.runs.len());

@@ -15,8 +15,9 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    /// Renames the output of each reduce task to its final name, and returns the event that reports
-    /// the outcome to the rules. All reduce tasks must be done.
+    /// Gives the output file of each reduce task its final name in this coordinator's folder, after fetching it if it
+    /// is on another machine. Returns an event for the job's log that reports success or failure. All reduce tasks must
+    /// be done.
     pub(super) fn run(&self, job: &Job) -> Event {
         for (reduce, task) in (0..).zip(job.reduces()) {
             let (attempt, process) = task.winner().expect("all reduce tasks are done");
@@ -33,7 +34,8 @@ impl Collector {
         Event::Collected { by: self.node_id }
     }
 
-    /// Renames the output of one attempt. If it has an `address`, it is fetched from there first.
+    /// Renames the output of `attempt` of the reduce task `reduce` to its final name. If `address` is given, the file
+    /// is first fetched from the process at that address.
     fn collect(&self, reduce: u32, attempt: u32, address: Option<&str>) -> Result<(), FetchError> {
         let name = FileName::Output { reduce, attempt };
         if let Some(address) = address {

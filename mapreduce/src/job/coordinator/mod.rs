@@ -34,8 +34,8 @@ use service::JobService;
 /// A coordinator stops if its job has begun and has had no leader for this long.
 const LEADERLESS_MAX: Duration = Duration::from_secs(30);
 
-/// How long a coordinator waits for the others to learn that the job has ended. They learn it from
-/// the leader's next heartbeat, which comes every 50 ms.
+/// The maximum time for which a coordinator waits until the other coordinators know that the job has ended. They
+/// normally learn it from the leader's next heartbeat, within 50 ms.
 const PEERS_LEARN_END_MAX: Duration = Duration::from_secs(1);
 
 /// A coordinator of a job. Dropping it ends its threads; the job's state stays in the log.
@@ -151,7 +151,8 @@ impl Drop for Coordinator {
 
 /// Waits until each of the other coordinators knows that the job has ended, or is unreachable.
 ///
-/// Without this wait, a follower could be left with no leader to learn the last entry from.
+/// If the leader exited immediately, a follower might never learn that the last log entry, which ends the job, was
+/// committed.
 pub(super) fn await_end_at_peers(description: &Description, secret: Option<&Secret>) {
     let deadline = Instant::now() + PEERS_LEARN_END_MAX;
     let connect = |(_, address): &(u64, String)| {

@@ -1,5 +1,5 @@
-//! Reduces the memory use of glibc's `malloc` and of thread stacks when memory is small. This is the program's only
-//! `unsafe` code.
+//! Reduces the memory used by glibc's `malloc` and by thread stacks when the process has a low memory limit. This is
+//! the program's only `unsafe` code.
 //!
 //! By default each thread allocates from its own arena, even for large blocks. Memory that is freed in one arena cannot
 //! be reused by the others, so the process grows to the sum of its threads' peaks. Each arena also reserves 64 MiB of
@@ -22,8 +22,8 @@ const STACK_BYTES: usize = 512 << 10;
 
 /// Tunes the allocator for a process with `memory_bytes`.
 ///
-/// If this is called after threads have started, their arenas remain, but large blocks are mapped separately from then
-/// on. The defaults are never restored.
+/// This may be called after threads have started. Their existing arenas then remain, but each large block that is
+/// allocated afterwards gets its own mapping. The default settings are never restored.
 pub(super) fn economise(memory_bytes: u64, has_address_limit: bool) {
     if memory_bytes > SMALL_MEMORY_BYTES && !has_address_limit {
         return;
@@ -35,17 +35,17 @@ pub(super) fn economise(memory_bytes: u64, has_address_limit: bool) {
         (libc::M_MMAP_THRESHOLD, MAPPED_BLOCK_BYTES),
         (libc::M_TRIM_THRESHOLD, KEPT_BYTES),
     ] {
-        // SAFETY: the call takes two numbers and no pointer, and holds the main arena's lock. Each
-        // parameter is one word, and a thread that allocates meanwhile is right with either value:
-        // `free` changes both thresholds in the same way. A value that is refused changes nothing.
+        // SAFETY: `mallopt` takes two integers and no pointer, and holds the main arena's lock. Each parameter is a
+        // single machine word, and a thread that allocates concurrently works correctly with the old or the new value:
+        // glibc's own `free` adjusts both thresholds in the same way. If a value is rejected, nothing changes.
         unsafe { libc::mallopt(parameter, value) };
     }
 }
 
 /// Gives threads small stacks. Must be called before any thread is started.
 ///
-/// A resource limit counts each stack at its full size, and each group has a dozen threads. Applier threads keep the
-/// larger stack that scripts need.
+/// A resource limit (`ulimit`) counts each stack at its full size, even if little of it is used, and each Raft group
+/// has a dozen threads. The threads that apply log entries keep their larger stack, which Lua scripts need.
 pub(super) fn shrink_stacks() {
     if std::env::var_os("RUST_MIN_STACK").is_none() {
         // SAFETY: there is no other thread that could read the environment.

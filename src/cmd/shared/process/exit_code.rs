@@ -27,8 +27,9 @@ pub(crate) fn code_of(error: &anyhow::Error) -> u8 {
     }
 }
 
-/// Whether the node was removed from its cluster, has met a level that it does not know, or has an
-/// unusable directory: damaged, another node's, a backup, or written by a newer release.
+/// Whether restarting the node would only fail with `error` again. That is the case if the node was removed from its
+/// cluster, has encountered a feature level that it does not support, or cannot use its directory. A directory is
+/// unusable if it is damaged, belongs to another node, is a backup, or was written by a newer release.
 fn is_useless_to_restart(error: &anyhow::Error) -> bool {
     let storage = error.downcast_ref::<StartError>().and_then(|error| match error {
         StartError::Storage(error) => Some(error),

@@ -2,8 +2,9 @@
 
 use oarlock_raft::memory::{self, Watch};
 
-/// Limits the process's memory to at most `given_bytes`. The allocator follows the limit until the
-/// result is dropped. Call this before the process starts a thread.
+/// Sets the process's memory limit to at most `given_bytes`, and tunes the allocator for that limit. Until the returned
+/// guard is dropped, the allocator is tuned again whenever the limit changes. Call this before the process starts any
+/// thread.
 pub(crate) fn settle(given_bytes: Option<usize>) -> Watch {
     if let Some(bytes) = given_bytes {
         memory::set_limit(bytes as u64);

@@ -7,8 +7,8 @@ const DIRECTORIES: [(&str, &str); 3] = [
     ("/var/backups/oarlock", "sudo chown -R oarlock: /var/backups/oarlock"),
 ];
 
-/// Appends the fix to the `message` of a permission error. It matches on the text, because some layers pass errors on
-/// as strings.
+/// If `message` reports a permission error in one of the service's directories, appends the command that fixes it. The
+/// error is recognised by its text, because some layers pass errors on as strings.
 pub(crate) fn with_fix(message: String) -> String {
     let is_denied = message.contains(&format!("(os error {})", libc::EACCES));
     match DIRECTORIES.iter().find(|(dir, _)| is_denied && message.contains(dir)) {

@@ -1,6 +1,7 @@
 //! Forwards stop requests (signals, or the end of standard input) to the process's node or gateway.
 //!
-//! A node that is still opening may be blocked in a DNS lookup, so in that phase the process exits immediately.
+//! While a node is still starting, it may be blocked in a DNS lookup and unable to react. A stop request during that
+//! phase therefore exits the process immediately.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -14,9 +15,9 @@ use signal_hook::low_level::pipe;
 
 /// Starts a thread that stops `node` when a stop signal arrives.
 ///
-/// With `watches_stdin`, it also stops the node when standard input closes, which happens when the parent process
-/// exits. In that case `finishes_start` lets the node finish opening first, so that it still reports why it cannot
-/// start.
+/// If `watches_stdin` is set, the thread also stops the node when standard input closes, which happens when the parent
+/// process exits. If the node is still starting at that time, the process normally exits immediately. With
+/// `finishes_start`, the node completes its startup first, so that a startup error is still reported.
 pub(crate) fn at_requests(
     node: Handle,
     mut watches_stdin: bool,

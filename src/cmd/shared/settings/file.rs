@@ -6,15 +6,17 @@ use toml::de::{DeTable, DeValue};
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) line: usize,
-    /// In lower case and with hyphens. A table's name comes first: `cert` in `[tls]` is `tls-cert`.
+    /// The setting's name, in lower case and with hyphens. Inside a TOML table, the table's name is a prefix: `cert` in
+    /// `[tls]` becomes `tls-cert`.
     pub(super) name: String,
     /// One value, or the elements of an array.
     pub(super) values: Vec<String>,
 }
 
-/// The entries of `text` in the order of their lines, or a line and what is wrong with it.
+/// Parses `text`, and returns its entries in line order. An error consists of a line number and a message.
 pub(super) fn parse(text: &str) -> Result<Vec<Entry>, (usize, String)> {
-    // Curly quotes may be part of a value, so they are replaced only if the file is not valid TOML.
+    // Tolerate typographic quotes from copied text. They could also be a legitimate part of a value, so replace them
+    // only if the file is not valid TOML as it is.
     let plain = if DeTable::parse(text).is_ok() { text.to_owned() } else { straightened(text) };
     let line_at = |offset: usize| plain.bytes().take(offset).filter(|&it| it == b'\n').count() + 1;
 

@@ -1,8 +1,10 @@
 //! Lets every flag of `oarlock serve` and `oarlock gateway` come from the environment or from a file.
 //!
-//! The settings are appended to the arguments before clap parses the command line. They are derived from clap's
-//! description of the command, so a new flag needs no code here. A flag overrides the environment variable of the same
-//! name, and both override the file's entry. They also override lower-priority settings that conflict with them.
+//! Each such setting is converted to a flag, and appended to the arguments before clap parses the command line. The
+//! available settings are derived from clap's description of the command, so a new flag needs no code here.
+//!
+//! The command line takes precedence over the environment, and the environment over the file. A setting is dropped if a
+//! source with higher precedence gives the same flag, or a flag that conflicts with it.
 
 mod file;
 #[cfg(test)]
@@ -56,7 +58,8 @@ struct Setting<'a> {
     origin: String,
 }
 
-/// Returns `arguments` with the settings of the environment and the file, if they start a node or a gateway.
+/// If `arguments` start a node or a gateway, appends the settings from the environment and from the `--config` file as
+/// flags. Any other command line is returned unchanged.
 pub(crate) fn complete(cli: &Command, arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
     let is_named = |(name, value): (OsString, _)| Some((name.into_string().ok()?, value));
     let environment = std::env::vars_os().filter_map(is_named).collect();
@@ -97,8 +100,9 @@ fn complete_from(
     Ok(arguments)
 }
 
-/// Fails if one of the `added` settings needs a flag that is not among all `arguments`. clap would name
-/// the missing flag, but not the setting that needs it.
+/// Checks that each `added` setting, from the environment or the file, has the other flags that it requires among
+/// `arguments`. clap would detect this too, but its error would name only the missing flag, and not the setting that
+/// requires it.
 fn check_needs(
     command: &Command,
     added: &[Setting<'_>],
@@ -148,8 +152,8 @@ fn missing(command: &Command, arguments: &[OsString]) -> Vec<String> {
     usages.iter().map(names_in).collect()
 }
 
-/// Prints a note if the node takes `flag` from a variable that the tools also read, because it may have been set only
-/// for them.
+/// Called when the node takes `flag` from an environment variable. Prints a note if the command-line tools read the
+/// same variable, because the user may have set it only for the tools.
 fn note_if_tools_read(cli: &Command, flag: &Arg) {
     let variable = variable_of(flag);
     let mut tools_flags = cli.get_subcommands().flat_map(Command::get_arguments);
@@ -184,8 +188,11 @@ fn value_in(arguments: &[OsString], name: &str) -> Option<OsString> {
     })
 }
 
-/// Appends the `settings` of one source to `arguments`, except those that the flags `given` so far override. Returns
-/// the appended settings.
+/// Appends `settings`, which all come from one source (the environment or the file), to `arguments`. Returns the
+/// settings that were appended.
+///
+/// `given` holds the flags from sources with higher precedence. A setting that repeats or conflicts with one of them is
+/// skipped. The appended flags are then added to `given`.
 fn add<'a>(
     command: &Command,
     settings: Vec<Setting<'a>>,
@@ -256,13 +263,14 @@ fn arguments_of(Setting { flag, values, .. }: &Setting<'_>) -> Result<Vec<OsStri
 
 /// Collects the settings from the environment. An empty variable counts as unset.
 ///
-/// Other `OARLOCK_` variables belong to the tools, the tests or Kubernetes, so an unknown name causes a warning only if
-/// it looks like a misspelt flag.
+/// The command-line tools, the tests and Kubernetes also set variables that start with `OARLOCK_`. An unknown name
+/// therefore causes a warning only if it looks like a misspelt flag.
 fn from_environment<'a>(
     command: &'a Command,
     environment: &BTreeMap<String, OsString>,
 ) -> Vec<Setting<'a>> {
-    /// The number of tolerated typos is the name's length divided by this, but at least one and at most two.
+    /// An unknown name counts as a misspelt flag if it has at most one typo per this many letters. One typo is always
+    /// tolerated, and never more than two.
     const LETTERS_PER_SLIP: usize = 5;
 
     let mut settings = Vec::new();
@@ -283,7 +291,8 @@ fn from_environment<'a>(
     settings
 }
 
-/// The values of a variable. Commas or spaces separate those of a flag that may be repeated.
+/// Splits the `value` of an environment variable into values for `flag`. If the flag may be repeated, commas or spaces
+/// separate the values. Otherwise there is a single value.
 fn split(flag: &Arg, value: &OsString) -> Vec<OsString> {
     match value.to_str() {
         Some(text) if matches!(flag.get_action(), ArgAction::Append) => {

@@ -32,8 +32,8 @@ pub(super) fn mismatch(text: &[u8], number: usize) -> Option<String> {
     Some(format!("no line has a field {number}; one line is `{}`; {hint}", excerpt(line)))
 }
 
-/// Warns if `head` looks like a table with a delimiter, and splitting it at blanks gives another
-/// field `number` than the table has.
+/// Returns a warning if `head`, the start of a file, looks like a delimited table although the user is splitting it at
+/// blanks. There is no warning if both ways of splitting give the same field `number`.
 pub(super) fn warn_of_table(head: &[u8], number: usize) -> Option<String> {
     let whole_lines = &head[..memchr::memrchr(b'\n', head)?];
     let lines: Vec<&[u8]> = filled_lines(whole_lines).take(SAMPLE_LINES).collect();
@@ -43,7 +43,8 @@ pub(super) fn warn_of_table(head: &[u8], number: usize) -> Option<String> {
         let count_in = |line: &[u8]| memchr::memchr_iter(delimiter, line).count();
         let is_regular =
             count_in(first) > 0 && lines.iter().all(|l| count_in(l) == count_in(first));
-        // Each line of a log may have one comma, too, but it also has blanks.
+        // In a log file, too, every line may have the same number of commas. Unlike a table, its lines also contain
+        // blanks.
         is_regular && (delimiter == b'\t' || !first.iter().any(is_blank))
     };
     let delimiter = DELIMITERS.into_iter().find(is_table)?;

@@ -16,7 +16,8 @@ pub(super) fn find(text: &[u8], spans: &mut Vec<u32>) {
     simd::scan(text, &mut Lines { text, start: 0, spans });
 }
 
-/// Where the line `text[start..line_feed]` ends without the carriage return of Windows.
+/// Returns the end offset of the line `text[start..line_feed]`, excluding any trailing carriage returns, as in Windows
+/// line ends.
 #[inline(always)]
 pub(super) fn without_return(text: &[u8], start: usize, line_feed: usize) -> usize {
     if line_feed > start && text[line_feed - 1] == b'\r' {

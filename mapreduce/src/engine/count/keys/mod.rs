@@ -39,12 +39,12 @@ pub enum Keys {
     Csv {
         /// The column.
         column: Column,
-        /// The byte between two fields. With `None`, the first rows of each file decide among
-        /// comma, semicolon, tab and `|`. If they leave the column in doubt, it is a comma.
+        /// The byte that separates fields. With `None`, it is detected from the first rows of each file, as one of
+        /// comma, semicolon, tab and `|`. If the detection is inconclusive, a comma is assumed.
         delimiter: Option<u8>,
     },
-    /// A value of each JSON record: of each line, of each value in a sequence, or of each element
-    /// of an array. As in `jq`, a record that lacks the value has `null`. It is an error if all
+    /// One value from each JSON record. Depending on the file, a record is a line, one of a sequence of values, or an
+    /// element of a top-level array. As in `jq`, a record that lacks the value counts as `null`. It is an error if all
     /// records lack it.
     Json {
         /// The steps to the value. In an array, a number selects one element, [`EACH_ELEMENT`]
@@ -75,8 +75,8 @@ impl Keys {
         }
     }
 
-    /// Turns the carriage returns of `text` that end a record into line feeds. `layout` is `None`
-    /// at the head of a file. Returns a warning if the line ends are mixed.
+    /// Converts the carriage returns in `text` that end a record into line feeds. `layout` is `None` if the start of
+    /// the file has not been examined yet. Returns a warning if the file mixes different line ends.
     pub(super) fn convert_line_ends(
         &self,
         text: &mut [u8],
@@ -99,8 +99,8 @@ impl Keys {
         }
     }
 
-    /// Examines the head of a file, and converts its line ends once their kind is known. Returns
-    /// `None` if more text is needed.
+    /// Detects a file's layout, such as its line ends, delimiter and header, from `text`, the start of the file. May
+    /// convert the line ends in `text`. Returns `None` if more text is needed.
     pub(super) fn read_head(
         &self,
         text: &mut [u8],
@@ -172,7 +172,8 @@ impl Keys {
         reading: &Reading,
         spans: &mut Vec<u32>,
     ) -> Result<Found, InputProblem> {
-        // The search for words overwrites old spans, which is faster than to push new ones.
+        // For words, keep the vector's old contents. `words::find` overwrites them in place, which is faster than
+        // pushing new elements.
         if *self != Self::Words {
             spans.clear();
         }

@@ -9,10 +9,12 @@ use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 use crate::engine::simd::{self, Scan, Vectors};
 
-/// A text is scanned in parts of this length, so that a long record needs little room for edges.
+/// Text is scanned in parts of this length. The output vector must have space for one word boundary per scanned byte,
+/// so scanning a very long record at once would need a lot of memory.
 const PART_BYTES: usize = 1 << 20;
 
-/// An offset at which a word has certainly ended: after the last ASCII character that is no letter.
+/// Returns an offset at which `text` can be cut without splitting a word: just after the last ASCII character that is
+/// not a letter.
 pub(crate) fn last_end(text: &[u8]) -> Option<usize> {
     let is_separator = |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphabetic();
     text.iter().rposition(is_separator).map(|at| at + 1)
@@ -26,7 +28,8 @@ pub(crate) fn find(text: &[u8], edges: &mut Vec<u32>) -> usize {
     let mut non_ascii = NonAscii::default();
 
     for (number, part) in text.chunks(PART_BYTES).enumerate() {
-        // Each byte may be an edge, as may the end. The scan also writes up to 64 spare numbers.
+        // Reserve space for the worst case: a word boundary at every byte, and one at the end. The scan may also write
+        // up to 64 unused entries after the last boundary.
         let room = count + part.len() + 1 + 64;
         if edges.len() < room {
             edges.resize(room, 0);
@@ -73,8 +76,9 @@ impl Scan for Words<'_> {
         let mut edges = in_words ^ (in_words << 1 | self.in_word);
         self.in_word = in_words >> 63;
 
-        // Always write groups of eight, with garbage after the last edge. That is faster than a
-        // loop whose exit branch the processor cannot predict.
+        // Write the boundaries in fixed groups of eight, even though the entries after the last real boundary are
+        // garbage. That is faster than stopping exactly, because the processor cannot predict such a loop's exit
+        // branch.
         let count = edges.count_ones() as usize;
         let room: &mut [u32; 64] = (&mut self.edges[self.count..][..64]).try_into().expect("64");
         for (group, places) in room.chunks_exact_mut(8).enumerate() {
@@ -94,13 +98,17 @@ impl Scan for Words<'_> {
 /// chunk.
 #[derive(Clone, Copy, Default)]
 struct NonAscii {
-    /// How many of the next 64 bytes belong to a character that has been classified.
+    /// The number of bytes at the start of the next 64-byte chunk that belong to the last character of the previous
+    /// chunk. That character has already been classified.
     carried_bytes: u32,
 }
 
 impl NonAscii {
-    /// Adds the word characters among the bytes `beyond_ascii` to the mask `in_words`. Both masks
-    /// are of the first 64 bytes of `text`. `in_word` is 1 if the byte before is in a word.
+    /// Classifies the non-ASCII characters in the first 64 bytes of `text`, and returns `in_words` with the bits of the
+    /// word characters added.
+    ///
+    /// Both masks have one bit per byte. `beyond_ascii` marks the non-ASCII bytes, and `in_words` marks the bytes known
+    /// to be in a word. `in_word` is 1 if the byte before `text` is in a word.
     #[cold]
     fn add_to_words(
         &mut self,

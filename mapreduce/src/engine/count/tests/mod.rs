@@ -52,8 +52,8 @@ fn lines(expected: &Expected) -> Vec<u8> {
     lines
 }
 
-/// Checks the counts of `text`, and that there is no warning. In `expected`, a blank stands for
-/// each line end.
+/// Checks that counting `text` gives `expected`, without a warning. In `expected`, the lines of the result are
+/// separated by blanks.
 #[track_caller]
 fn check(keys: Keys, text: impl AsRef<[u8]>, expected: &str) {
     let warnings = check_counts(keys, text.as_ref(), "auto", expected);

@@ -2,7 +2,8 @@
 
 use clap::ValueEnum;
 
-/// The topics under which Raft's rules trace their steps, in the labs' notation.
+/// The log targets under which the Raft logic traces each of its steps, in the notation of the MIT labs.
+/// `--log-level debug` hides these traces, and `trace` shows them.
 const TRACE_TOPICS: [&str; 9] =
     ["VOTE", "TERM", "LEAD", "REPL", "CMIT", "PERS", "SNAP", "CONF", "LOST"];
 

@@ -19,7 +19,8 @@ pub(super) struct Event {
     pub(super) topic: String,
     pub(super) group: Option<u64>,
     pub(super) message: String,
-    /// How many earlier events with the same source location and group were suppressed in favour of this one.
+    /// The number of earlier, similar events that the rate limit suppressed, and that this event stands for. Events are
+    /// similar if they have the same source location and Raft group.
     pub(super) repeats: u64,
 }
 

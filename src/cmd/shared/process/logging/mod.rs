@@ -1,8 +1,8 @@
 //! A node's logger. A dedicated thread writes the lines to standard error.
 //!
-//! Standard error may block, on a full pipe or a paused terminal, and some threads log while they
-//! hold locks. So threads only put their events into a queue. While the queue is full, events are
-//! dropped, and a line says how many.
+//! A write to standard error can block, for example on a full pipe or a paused terminal, and some threads log while
+//! they hold locks. Other threads therefore never write, and only put their events into a queue. While the queue is
+//! full, events are dropped, and the log later reports how many were lost.
 
 mod args;
 mod line;
@@ -32,7 +32,9 @@ const EVENTS_MAX: usize = 4096;
 
 /// The total time for which threads may wait for space in a full queue.
 ///
-/// The allowance is renewed when the queue is half empty. It is shorter than any election timeout.
+/// This budget is shared by all threads. Once it is used up, events are dropped without waiting, until the queue has
+/// drained to half its capacity. It is shorter than any election timeout, so that blocked logging does not cause an
+/// election.
 const WAIT_ALLOWANCE: Duration = Duration::from_millis(50);
 
 /// How long the program waits at its end for the last lines to be written.
@@ -50,7 +52,8 @@ pub(crate) struct Logging(Sender<Queued>);
 enum Queued {
     /// An event, and how many were dropped just before it.
     Event(Event, u64),
-    /// A marker. The writing thread drops it when all earlier events are written.
+    /// A flush marker. The writer thread drops the sender once it has written all earlier events, which wakes the
+    /// thread that waits for the flush.
     End(#[expect(dead_code, reason = "it is there to be dropped")] Sender<()>),
 }
 
@@ -83,7 +86,8 @@ pub(crate) fn start(args: &LogArgs) -> io::Result<Logging> {
 
 /// Makes each later line include the id of `node`, once it is known.
 ///
-/// Text lines also include their group if `has_groups` is set, or once a group other than group 1 has logged a line.
+/// In the text format, a line also names its Raft group if the node has several groups. That is assumed if `has_groups`
+/// is set, or as soon as a group other than group 1 has logged a line.
 pub(crate) fn name_node(node: Handle, has_groups: bool) {
     NODE.get_or_init(|| node);
     HAS_GROUPS.fetch_or(has_groups, Ordering::Relaxed);
@@ -96,7 +100,8 @@ fn line_of(event: &Event, format: Format) -> String {
     event.line(format, node, had_groups || is_of_further_group)
 }
 
-/// Prints the program's last error on standard error, and waits at most a second for the write.
+/// Prints `text`, such as the error with which the program exits, on standard error. The write may block, so it runs on
+/// another thread, and the caller waits for it for at most a second.
 pub(crate) fn print_with_timeout(text: String) {
     let line = match FORMAT.get() {
         Some(Format::Json) => line_of(&Event::new(Level::Error, text), Format::Json),
@@ -196,7 +201,8 @@ impl Queue {
         self.lost = if is_queued { 0 } else { self.lost + 1 };
     }
 
-    /// Queues `queued`, waiting while the allowance lasts. Returns whether that succeeded.
+    /// Adds `queued` to the queue, and returns whether that succeeded. If the queue is full, waits for space for at
+    /// most the remaining `allowance`.
     fn send(&mut self, queued: Queued) -> bool {
         let Err(TrySendError::Full(queued)) = self.sender.try_send(queued) else { return true };
         if self.allowance.is_zero() {

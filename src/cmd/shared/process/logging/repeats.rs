@@ -1,9 +1,11 @@
 //! Rate-limits repeated log events.
 //!
-//! Events are similar if they come from the same source line and the same group. The first `BURST` similar events are
-//! written immediately, unless a warning or error repeats the previous message exactly. After that, only the last event
-//! of each period is written, with a count of the suppressed ones. Writing the last one means that the log always ends
-//! with the current state.
+//! Events are *similar* if they come from the same source line and the same Raft group. The first `BURST` similar
+//! events are written immediately, and then limiting starts. It starts earlier if a warning or error repeats the
+//! previous message exactly.
+//!
+//! While events are limited, only the last one of each `PERIOD` is written, with a count of the suppressed ones. The
+//! last event is chosen instead of the first so that the log always ends with the current state.
 //!
 //! Audit, debug and trace events are never limited.
 
@@ -17,7 +19,8 @@ use super::line::{Event, Site};
 
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// How many similar events are written immediately: one for each other node of the largest common cluster.
+/// How many similar events are written before limiting starts. This allows one event about each peer in a cluster of
+/// nine nodes, the largest common size.
 const BURST: u32 = 8;
 
 /// The rate limit's state for each source line and group whose period has not ended.

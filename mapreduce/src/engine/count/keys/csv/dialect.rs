@@ -30,8 +30,8 @@ pub(super) struct Sample<'a> {
     pub(super) width: usize,
 }
 
-/// How well a delimiter fits. A greater rating is better. Ratings compare field by field, in the
-/// order of their declaration.
+/// How well a candidate delimiter fits a table. A greater rating is better. The derived ordering compares the struct's
+/// fields in the order in which they are declared.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rating {
     /// The delimiter yields a regular table, and does not look like punctuation or a decimal comma.
@@ -44,8 +44,8 @@ pub(super) struct Rating {
     is_tab: bool,
 }
 
-/// One sample for each delimiter that may be the table's: the `given` one, or the usual ones that
-/// split a row of `text`.
+/// Parses the first rows of `text` once for each candidate delimiter. If a delimiter is `given`, it is the only
+/// candidate. Otherwise the candidates are the common delimiters that split at least one row.
 pub(super) fn samples(text: &[u8], given: Option<u8>, has_quotes: bool) -> Vec<Sample<'_>> {
     if let Some(delimiter) = given {
         return vec![Sample::new(text, delimiter, has_quotes)];

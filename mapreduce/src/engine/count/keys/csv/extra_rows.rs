@@ -52,18 +52,19 @@ const TOTAL_LABELS: [&str; 24] = [
 /// Spreadsheets label the subtotal of a group with the group's name and one of these endings.
 const SUBTOTAL_ENDINGS: [&str; 2] = [" Total", " Ergebnis"];
 
-/// In each block, this many lines at the beginning and at the end are searched for totals and ruled
-/// lines. Searching all rows would slow the count down.
+/// Only the first `FIRST_LINES` and the last `LAST_LINES` lines of each block are searched for totals and ruled lines.
+/// Searching all rows would slow the count down.
 const FIRST_LINES: usize = 30;
 const LAST_LINES: usize = 5;
 
 /// The values that stand for a missing number, in lower case.
 const MISSING_VALUES: [&str; 9] = ["na", "n/a", "#n/a", "nan", "null", "none", "-", "?", "unknown"];
 
-/// The warning about `row`, which has no line end, if it holds no data.
+/// Returns a warning if `row` looks like a total, a ruled line or a comment instead of data. `row` must not include its
+/// line end.
 ///
-/// Repeated headers are not detected here. They show up among the keys of the result, which are
-/// cheaper to search.
+/// Repeated headers are not detected here. A repeated header makes the column's name appear as a key, and it is cheaper
+/// to look for that key in the result.
 fn classify(row: &[u8], layout: CsvLayout) -> Option<&'static str> {
     let is_padding = |byte: &u8| *byte == layout.syntax.delimiter || b" \"".contains(byte);
     let filled = &row[row.iter().position(|byte| !is_padding(byte))?..];
@@ -123,8 +124,8 @@ fn is_row_count(row: &[u8]) -> bool {
     digits > 0 && matches!(words, b" row)" | b" rows)" | b" row affected)" | b" rows affected)")
 }
 
-/// The warning if `row`, which is skipped as a row of totals, could well be data, such as the row
-/// of a company named Total.
+/// Returns a warning if `--data-only` skips `row` as a row of totals, although it could well be data. An example is the
+/// row of a company named Total.
 pub(super) fn warning_for(row: &[u8], layout: CsvLayout) -> Option<&'static str> {
     let is_header = layout.header.is_some_and(|header| header.matches(row));
     if is_header || classify(row, layout) != Some(TOTALS) {
@@ -143,7 +144,8 @@ fn is_stroke(bytes: &[u8]) -> bool {
     bytes == b"---" || bytes == b"==="
 }
 
-/// The offset of a row without data near either end of `text`, and the warning about it.
+/// Searches the first and last lines of `text` for a row that does not look like data. Returns the offset of the first
+/// one, and a warning about it.
 pub(super) fn find_near_ends(text: &[u8], layout: CsvLayout) -> Option<(usize, &'static str)> {
     let first = memchr::memchr_iter(b'\n', text).take(FIRST_LINES);
     let last = memchr::memrchr_iter(b'\n', text).take(LAST_LINES);
@@ -171,15 +173,16 @@ impl HeaderMark {
 
 pub(super) const BOM: &[u8] = "\u{feff}".as_bytes();
 
-/// Whether `row` has names above columns of numbers, and no numbers itself.
+/// Whether `row` looks like a header: it contains no numbers, and has a name above at least one column that is numeric
+/// in `rows_below`.
 pub(super) fn looks_like_header(row: &Row, rows_below: &[Row]) -> bool {
     let is_name = |cell: &str| !cell.is_empty() && !MISSING_VALUES.contains(&&*cell.to_lowercase());
     !row.cells().any(|cell| is_number(&cell))
         && row.cells().enumerate().any(|(at, cell)| is_name(&cell) && has_numbers(rows_below, at))
 }
 
-/// Whether `row`, which follows `header`, is a second header row. It may contain units, or the
-/// column names while `header` only names groups of columns.
+/// Whether `row`, which directly follows `header`, is a second header row. There are two cases: `row` gives the
+/// columns' units, or `header` only names groups of columns and `row` has the actual column names.
 pub(super) fn continues_header(header: &Row, row: &Row, rows_below: &[Row]) -> bool {
     let is_unit = |(column, cell): (usize, &str)| {
         cell.is_empty() || cell.starts_with(['(', '[']) || has_numbers(rows_below, column)

@@ -27,21 +27,22 @@ pub enum Column {
     Name(String),
     /// The column's number, from 1. The table has no header, so all rows are counted.
     Number(usize),
-    /// Digits that are the column's name if the header has that name, and otherwise its number.
+    /// A string of digits, which is ambiguous. It is taken as the column's name if the header has a column of that
+    /// name, and otherwise as the column's number.
     NameOrNumber {
         /// The digits, such as `2020`.
         digits: String,
-        /// Whether the table is known to have a header. If not, the first row is taken for a
-        /// header only if it has the name.
+        /// Whether the table is known to have a header. If not, the first row is treated as a header only if one of its
+        /// cells equals `digits`.
         has_header: bool,
     },
-    /// Several columns. A key is their cells in this order, with a tab between two. A tab inside
-    /// a cell is written as `\t`.
+    /// Several columns that are counted together. A key consists of a row's cells in these columns, in the given order
+    /// and separated by tabs. A tab inside a cell is written as `\t`.
     Several {
         /// The columns, of which there must be at least one.
         columns: Vec<Column>,
-        /// The list as the user wrote it, such as `a,b`. If a column of the table has that name,
-        /// this column is counted alone.
+        /// The list of columns as the user wrote it, such as `a,b`. If the table has a single column with exactly that
+        /// name, that column is counted instead of `columns`.
         name: Option<String>,
     },
 }
@@ -50,8 +51,8 @@ pub enum Column {
 pub(in super::super) struct Table {
     /// One for each counted column.
     pub(in super::super) layouts: Vec<CsvLayout>,
-    /// The names of the counted columns, which a repeated header would produce as a key. `None` if
-    /// there is no header, a name is empty, or repeated headers are skipped.
+    /// The names of the counted columns. If they appear as a key in the result, the header was probably repeated among
+    /// the rows. `None` if there is no header, if a name is empty, or if repeated headers are skipped anyway.
     pub(in super::super) column_names: Option<Vec<String>>,
     /// The offset of the first row to count.
     pub(in super::super) rows_start: usize,
@@ -281,8 +282,9 @@ impl<'a> Samples<'a> {
 
     /// The table for counting column `number` of `sample`, which has that column.
     fn numbered_table(&self, sample: &Sample, number: usize, has_header: Option<bool>) -> Table {
-        // Spreadsheets pad a title to the width of the table. It differs from a row with empty
-        // cells only by the header or the blank row below it.
+        // Detect title rows above the table. Spreadsheets pad a title with delimiters to the table's width, so it looks
+        // like a data row with only one filled cell. Such a row is taken as a title only if a blank line follows it, or
+        // if a table of more than two columns is known to have a header.
         let is_title = |row: &Row, next: &Row| {
             let is_set_apart =
                 row.end < next.start || (has_header == Some(true) && sample.width > 2);
@@ -324,8 +326,8 @@ impl<'a> Samples<'a> {
         table
     }
 
-    /// Makes a `table` with one counted column start below its header, which is the first of
-    /// `rows`.
+    /// Moves the start of `table` below its header, which is the first of `rows`, and records the header so that a
+    /// repetition can be recognised. `table` must have exactly one counted column.
     fn skip_header(&self, table: &mut Table, rows: &[Row]) {
         let header = &rows[0];
         table.rows_start = header.end;
@@ -356,8 +358,8 @@ impl<'a> Samples<'a> {
     }
 
     fn best_sample(&self, number: usize) -> Choice<'_> {
-        // A few semicolons in a list of values do not make a table, unless a later column is
-        // wanted.
+        // A delimiter other than a comma may occur in only a few rows, as semicolons might in a one-column list. Ignore
+        // such a delimiter, unless the user has named it or asks for a column after the first.
         let is_plausible = |sample: &&Sample| {
             self.is_delimiter_given
                 || sample.syntax.delimiter == b','
@@ -418,13 +420,15 @@ impl<'a> Header<'a> {
         self.row().fields.len()
     }
 
-    /// Whether all rows above are narrower or have a single value, as titles are.
+    /// Whether this header is the first row of the table. That is the case if every row above it looks like a title, by
+    /// having fewer fields or only one filled cell.
     fn is_first_row_of_table(&self) -> bool {
         let is_title = |row: &Row| row.fields.len() < self.width() || row.filled_cells() == 1;
         self.sample.rows[..self.index].iter().all(is_title)
     }
 
-    /// Whether this row, which has `number` in a cell, is more likely data than a header.
+    /// Decides an ambiguous `--csv NUMBER` when a cell of this row equals `number`. Returns `true` if the row is more
+    /// likely data, so that `number` is a column position, than a header that has `number` as a column name.
     fn looks_like_data(&self, number: usize) -> bool {
         let cells: Vec<_> = self.row().cells().collect();
         let rows_below = &self.sample.rows[self.index + 1..];
@@ -432,8 +436,8 @@ impl<'a> Header<'a> {
             |column: usize| rows_below.iter().filter_map(move |row| row.cells().nth(column));
         let is_number = |cell: &str| cell.parse::<f64>().is_ok();
 
-        // A number above a column of words is a column name. So are consecutive numbers, such as
-        // years.
+        // The row is a header if the number stands above a column of words. It is also a header if it has a label
+        // followed by consecutive numbers, such as years.
         let stands_above_words =
             below(self.column).any(|cell| !cell.is_empty() && !is_number(&cell));
         let numbers: Vec<u64> = cells.iter().filter_map(|cell| cell.parse().ok()).collect();
@@ -445,8 +449,8 @@ impl<'a> Header<'a> {
         let has_recurring_word = cells.iter().enumerate().any(|(column, cell)| {
             !cell.is_empty() && !is_number(cell) && below(column).any(|other| other == *cell)
         });
-        // If the name and the number select the same column, treating the row as a header would
-        // only drop it from the count.
+        // If `number` selects the same column as a name and as a position, assume data. Treating the row as a header
+        // would change nothing except to drop it from the count.
         self.column + 1 == number || has_recurring_word || is_number(&cells[0])
     }
 }

@@ -76,10 +76,12 @@ pub(super) fn find(
     suspects
 }
 
-/// Appends the span of one column in each row of `block`, and returns the suspicious records.
+/// Appends to `spans` the start and end offsets of one column's value in each row of `block`. Returns warnings about
+/// rows that may have been misread.
 ///
-/// These are the first row that is wider than the header, is too short to have the column, or seems
-/// to hold no data, and the first quoted field that seems to contain rows.
+/// There are at most two warnings. One is for an irregular row: a row that is wider than the header, is too short to
+/// have the column, or does not seem to hold data. The other is for the first quoted field that seems to contain whole
+/// rows.
 ///
 /// Blank lines are skipped. So are lines with only delimiters, which is how spreadsheets save an
 /// empty row.
@@ -127,7 +129,7 @@ fn find_column(
         odd_row = extra_row.into_iter().chain(odd_row).min_by_key(|(at, _)| *at);
     }
 
-    // This warning comes first, because it concerns all the rows below.
+    // A header that moves the column takes priority over the other warnings, because it affects all rows below it.
     let odd_row = moved_column::find(text, layout).or(odd_row);
 
     if layout.syntax.is_padded && !reading.keeps_padding {
@@ -196,7 +198,8 @@ impl<'a> ColumnPicker<'a> {
         extra_rows::is_extra(self.text[self.row_start..end].trim_ascii_end(), self.layout)
     }
 
-    /// Ends the current row at the line feed `end`, and keeps only the first `span_numbers`.
+    /// Discards the current row, which ends at the line feed at offset `end`. `span_numbers` is the length that `spans`
+    /// had before this row.
     fn skip_row(&mut self, end: usize, span_numbers: usize) {
         let row = self.text[self.row_start..end].trim_ascii_end();
         if let Some(doubt) = extra_rows::warning_for(row, self.layout) {
@@ -208,8 +211,8 @@ impl<'a> ColumnPicker<'a> {
         self.row_start = end + 1;
     }
 
-    /// Records a row that is wider than the header, unless its extra fields are empty. Its last
-    /// field is `start..end`, in `column`.
+    /// Called for a row that has more fields than the header. Records a warning, unless all extra fields are empty. The
+    /// row's last field is at `start..end`, and has the index `column`.
     #[cold]
     fn check_width(&mut self, row_start: usize, start: usize, end: usize, column: usize) {
         let other_extra_fields = column - self.layout.width;

@@ -1,7 +1,8 @@
-//! Finds a later header that has the counted column in another place.
+//! Detects a second header further down in a file, in which the counted column is at a different position.
 //!
-//! Exports that were joined by `cat` may order their columns differently. Below such a header, the
-//! values of another column are counted.
+//! This happens when CSV files with different column orders are concatenated with `cat`. The count keeps using the
+//! position from the first header, so below the second header it counts the wrong column. The user is warned about
+//! that.
 
 use super::dialect::Row;
 use super::extra_rows::{BOM, is_number};
@@ -11,8 +12,9 @@ use crate::engine::count::block::{CsvLayout, NamesMark};
 const MOVED_COLUMN: &str = "this looks like a header that has the column in another place, so \
                             another column was counted below it; give each table as its own file";
 
-/// At most this many lines that contain the column's name are examined in each block, unless the
-/// user asks for the data only. A name such as `n` is in most lines, and would slow the count down.
+/// The maximum number of lines per block that are examined because they contain the column's name. A short name such as
+/// `n` occurs in most lines, and examining all of them would slow the count down. The limit does not apply with
+/// `--data-only`.
 const EXAMINED_LINES_MAX: usize = 32;
 
 impl NamesMark {
@@ -31,8 +33,9 @@ impl NamesMark {
         mark
     }
 
-    /// Whether `row` has the counted column's name elsewhere than in `column`, another name of the
-    /// header, and no numbers but the header's.
+    /// Whether `row` is a header in which the counted column is no longer at index `column`. The row must have that
+    /// column's name in another cell, and at least one other name from the original header. It must not contain
+    /// numbers, except those that are names in the original header.
     fn is_moved_in(self, row: &Row, column: usize) -> bool {
         let is_counted = |cell: &str| crc32fast::hash(cell.as_bytes()) == self.checksum;
         let is_known =

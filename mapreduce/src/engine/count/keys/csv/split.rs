@@ -33,8 +33,9 @@ impl Position {
     }
 }
 
-/// Calls `on_field` with the beginning and the end of each field, and with whether the field ends
-/// its row, until `on_field` returns `false`. If the text `is_padded`, blanks may precede a quote.
+/// Splits `text` into fields, byte by byte. Calls `on_field` with each field's start offset, its end offset, and
+/// whether it is the last field of its row. Stops when `on_field` returns `false`. If `is_padded` is set, an opening
+/// quote may be preceded by blanks.
 pub(super) fn each_field(
     text: &[u8],
     CsvSyntax { delimiter, is_padded, has_quotes }: CsvSyntax,
@@ -57,8 +58,9 @@ pub(super) fn each_field(
     }
 }
 
-/// Turns the lone carriage returns that end rows into line feeds, and leaves quoted ones alone.
-/// Without a `delimiter`, a quote may open a field after any of the usual delimiters.
+/// Converts each carriage return that ends a row without a following line feed into a line feed. Carriage returns
+/// inside quoted fields are kept. If `delimiter` is `None`, any of the common delimiters is assumed to start a new
+/// field, and so may be followed by an opening quote.
 pub(in super::super) fn replace_lone_returns(
     text: &mut [u8],
     delimiter: Option<u8>,
@@ -78,8 +80,8 @@ pub(in super::super) fn replace_lone_returns(
         let is_separator = byte == b'\n' || byte == b'\r' || delimiters.contains(&byte);
         position = position.after(has_quotes && byte == b'"', is_separator);
 
-        // A carriage return that is followed by another one only adds a blank line, which is
-        // skipped.
+        // In CR CR LF, the first carriage return is converted too. That is harmless: it only adds a blank line, and
+        // blank lines are skipped.
         let is_lone = byte == b'\r' && text.get(at + 1).is_some_and(|&next| next != b'\n');
         if is_lone && position == Position::FieldStart {
             text[at] = b'\n';
@@ -104,7 +106,7 @@ pub(super) fn unquoted(field: &[u8]) -> Vec<u8> {
     text
 }
 
-/// Whether a quoted field has text after its closing quote. `inner` follows its opening quote.
+/// Whether a quoted field has text after its closing quote. `inner` is the field without its opening quote.
 pub(super) fn has_text_after_quote(inner: &[u8]) -> bool {
     let mut quotes = memchr::memchr_iter(b'"', inner);
     while let Some(at) = quotes.next() {
@@ -126,7 +128,8 @@ pub(super) struct FieldEnds<F> {
     pub(super) last_row_end: Option<usize>,
     /// All ones if the previous byte was quoted, and otherwise 0.
     quoted: u64,
-    /// 1 if a quote may follow the previous byte: if that was a separator or a quote.
+    /// 1 if the previous byte was a separator or a quote, and otherwise 0. An opening quote is valid only after such a
+    /// byte.
     allows_quote: u64,
     /// Whether a quote was found inside an unquoted field. If so, all results are invalid.
     pub(super) has_stray_quote: bool,

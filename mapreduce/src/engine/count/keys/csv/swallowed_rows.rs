@@ -1,7 +1,8 @@
-//! Finds a quoted field that seems to hold rows of the table.
+//! Detects a quoted field that has probably swallowed several rows of the table by accident.
 //!
-//! Many programs write tables without quoting. A cell such as `"Heroes` then opens a quoted field,
-//! which runs to the next quote, as in a later `12"`. The rows between the two are not counted.
+//! Many programs write tables without escaping quotes. A cell such as `"Heroes` is then read as the start of a quoted
+//! field. That field extends to the next quote, for example in a cell `12"` several rows later. The rows in between
+//! become part of one value, and are not counted.
 
 use super::dialect::NO_DELIMITER;
 use super::split::{FieldEnds, each_field, has_text_after_quote};
@@ -15,8 +16,9 @@ const LINES_LIKE_ROWS: &str = "a quoted field begins here whose lines look like 
                                counted as rows; --no-quotes treats quotes as ordinary text, \
                                and --quotes confirms that they enclose one value";
 
-/// The offset of the first such field in `text`, and the warning about it. If the user has
-/// confirmed the quotes, only a malformed field is reported.
+/// Returns the offset of the first quoted field in `text` that seems to contain rows, and a warning about it. If the
+/// user has confirmed with `--quotes` that quotes enclose values, a field is reported only if it has text after its
+/// closing quote.
 pub(super) fn find(
     text: &[u8],
     layout: CsvLayout,
@@ -59,7 +61,8 @@ pub(super) fn find(
     found
 }
 
-/// Whether the lines of `field` look like rows. The field is in `column` of a row of `fields`.
+/// Whether the lines inside the multi-line quoted `field` look like rows of the table. The field has the index
+/// `column`, in a row that has `fields` fields in total.
 fn looks_like_rows(field: &[u8], column: usize, fields: usize, layout: CsvLayout) -> bool {
     let delimiter = layout.syntax.delimiter;
     if delimiter == NO_DELIMITER || layout.width == 1 {
@@ -86,7 +89,8 @@ fn looks_like_rows(field: &[u8], column: usize, fields: usize, layout: CsvLayout
     let last = lines.next_back().map_or(1, cells_in) + (fields - column - 1);
     let mut between = lines.filter(|line| !line.trim_ascii().is_empty()).map(cells_in);
 
-    // Without a header, the table's width may come from this very row.
+    // Also accept lines that all have the same number of cells, even if that is not the table's width. Without a
+    // header, the width may have been derived from this very row, and be wrong.
     let is_even = first > 1 && first == last && between.clone().all(|cells| cells == first);
     let is_row = |cells: usize| cells == layout.width;
     is_even || (has_cells && (between.any(is_row) || (is_row(first) && is_row(last))))

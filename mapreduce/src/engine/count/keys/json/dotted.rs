@@ -1,4 +1,4 @@
-//! Follows a path through names with dots.
+//! Looks up a JSON path in records that may use a dotted member name in place of nested objects, or the reverse.
 //!
 //! Some loggers write `{"http": {"status": 200}}`, and others `{"http.status": 200}`. A log that
 //! several programs have written may have both forms, and mixtures of them.
@@ -30,13 +30,15 @@ impl<'p> DottedPath<'p> {
         (parts.len() > 1).then_some(Self { parts, last_name })
     }
 
-    /// The values at this path in `record`, if there are more of them than `exact` has.
+    /// Looks up this path in `record`, accepting both dotted and nested names. `exact` is the result of the strict
+    /// lookup. Returns the values only if this lookup finds more of them.
     pub(super) fn more_values<'a>(
         &self,
         record: &'a RawValue,
         exact: &Values,
     ) -> Option<Values<'a>> {
-        // Most records without the value need no second parse. An escape may hide the name.
+        // If the path's last name does not occur in the record's text, skip the second parse. This shortcut is not
+        // valid for a record with a backslash, because the name could be written with escapes.
         let text = record.get().as_bytes();
         if self.last_name.find(text).is_none() && memchr::memchr(b'\\', text).is_none() {
             return None;
@@ -71,8 +73,9 @@ fn follow<'a>(value: &'a RawValue, parts: &[&str], array_depth: usize) -> Option
     values.iter().any(Option::is_some).then_some(values)
 }
 
-/// Finds the members whose names are the first of these parts, joined by dots. Each comes with the
-/// number of parts in its name.
+/// A visitor that finds the members of an object whose names match a prefix of the path. For the path parts `a`, `b`,
+/// `c`, those names are `a`, `a.b` and `a.b.c`. Each member's value is returned with the number of parts that its name
+/// covers.
 struct Prefixes<'p>(&'p [&'p str]);
 
 impl<'a> Visitor<'a> for Prefixes<'_> {

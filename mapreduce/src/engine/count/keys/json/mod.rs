@@ -1,8 +1,7 @@
 //! Finds a value of each JSON record, as `jq -r` writes it.
 //!
-//! `records` splits the text into records, and `path` follows the path inside one record. `dotted`
-//! finds the value if the record has a member `a.b` where the path has nested names, or the
-//! reverse.
+//! `records` splits the text into records, and `path` follows the path inside one record. `dotted` handles records that
+//! have a member named `a.b` where the path expects a member `b` inside `a`, or the reverse.
 
 mod dotted;
 mod path;
@@ -33,8 +32,9 @@ const OTHER_NESTING: &str = "this record has a dotted name where the path has ne
                              reverse; such values were counted as `null`, and --merge-dotted \
                              counts both forms";
 
-/// In each block, up to this many records that lack the value are searched for another spelling of
-/// its name. Records longer than `SEARCHED_RECORD_BYTES_MAX` are not searched.
+/// When a record lacks the value, it is searched for a differently spelled name, such as `User` for `user`, in order to
+/// warn about it. This is the maximum number of such searches per block. Records longer than
+/// `SEARCHED_RECORD_BYTES_MAX` are not searched.
 const SEARCHED_RECORDS_MAX: usize = 4;
 const SEARCHED_RECORD_BYTES_MAX: usize = 16 << 10;
 
@@ -90,11 +90,12 @@ pub(super) fn find(
     Ok(Found { span_numbers: spans.len(), suspects, skipped })
 }
 
-/// Looks up a path in the records of one block, and notes the records that seem to have the value
-/// in another form.
+/// Looks up a path in the records of one block. It also collects warnings about records that lack the value, but seem
+/// to have it under a dotted or differently spelled name.
 struct Search<'a> {
     path: &'a [String],
-    /// `None` if no other form of the path is sought any more.
+    /// Finds the value under dotted names. `None` if the path has no dotted form, or if the warning about dotted names
+    /// has already been recorded.
     dotted: Option<DottedPath<'a>>,
     merges_dotted_names: bool,
     /// The values of the latest record.
@@ -117,7 +118,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The values at the path in the record `text`, which begins `at` this offset of the block.
+    /// Returns the values at the path in the record `text`. `at` is the record's offset in the block, for warnings.
     fn values(&mut self, text: &'a [u8], at: usize) -> serde_json::Result<&Values<'a>> {
         self.values.clear();
         let record = serde_json::from_slice(text)?;

@@ -13,8 +13,8 @@ pub const EACH_ELEMENT: &str = "[]";
 /// A path is followed through at most this many nested arrays, so that the stack cannot overflow.
 pub(super) const ARRAY_DEPTH_MAX: usize = 128;
 
-/// Calls `on_value` for each value at `path` in `record`, and with `None` for each place where the
-/// path leads nowhere. Returns whether [`EACH_ELEMENT`] met a value that is neither an array nor
+/// Calls `on_value` with each value at `path` in `record`. Wherever the path does not exist, `on_value` is called with
+/// `None` instead. Returns `true` if an [`EACH_ELEMENT`] step was applied to a value that is neither an array nor
 /// `null`.
 pub(super) fn follow<'a>(
     record: &'a RawValue,

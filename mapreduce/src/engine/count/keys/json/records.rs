@@ -60,8 +60,9 @@ fn framing_by_first_value(head: &[u8], path: &[String]) -> JsonFraming {
     if let [b'[', inside @ ..] = first {
         let is_whole_file = rest.trim_ascii().is_empty();
         let has_arrays_inside = inside.trim_ascii_start().starts_with(b"[");
-        // A path that begins with an index or with `[]` is meant for the array itself, unless the
-        // array is a table whose rows are arrays.
+        // Decide whether the records are the elements of this top-level array, or the array as a whole. A path that
+        // starts with `[]` or an index applies to the whole array. The exception is an index when the file is one array
+        // of arrays: that is a table, and the index selects a column in each row.
         let is_for_elements = match path.first() {
             Some(step) if step == EACH_ELEMENT => false,
             Some(step) if step.parse::<usize>().is_ok() => is_whole_file && has_arrays_inside,
@@ -82,8 +83,8 @@ fn framing_by_first_value(head: &[u8], path: &[String]) -> JsonFraming {
     }
 }
 
-/// Where the last whole record of `text` ends, with the separators after it. Advances `framing` to
-/// that point.
+/// Returns the offset just after the last complete record in `text` and any separators that follow it. Updates
+/// `framing` to the state at that offset.
 pub(in super::super) fn last_end(text: &[u8], framing: &mut JsonFraming) -> Option<usize> {
     if *framing == JsonFraming::Lines {
         return lines::last_end(text);
@@ -168,9 +169,9 @@ fn value_length(text: &[u8]) -> Option<usize> {
             b']' | b'}' => depth -= 1,
             b'"' => {
                 at = string_end(text, at)?;
-                // A JSON string cannot contain a line feed. End the value here, so that the parser
-                // reports the error with the right line. If no text follows, the file may be
-                // truncated instead.
+                // A JSON string cannot contain a line feed, so the record is invalid. End it here, so that the parser
+                // reports the error for this line. If the line feed is the last byte of `text`, the file may just be
+                // truncated, so treat the value as incomplete.
                 if text[at] == b'\n' {
                     return (at + 1 < text.len()).then_some(at + 1);
                 }
