@@ -1,8 +1,8 @@
 //! The folder that tasks write into, and the names of the files in it.
 //!
-//! A file is written under a temporary name, and renamed once it is complete. Each attempt has its
-//! own file names, so a reduce task reads the output of exactly one attempt at each map task, even
-//! while other attempts are still writing.
+//! A file is written under a temporary name, and renamed once it is complete. A task may be run several times, even
+//! concurrently, and each such *attempt* has its own file names. A reduce task therefore reads the output of exactly
+//! one attempt of each map task, even while other attempts are still writing.
 
 use std::fs::{self, File};
 use std::io::{self, Seek as _};

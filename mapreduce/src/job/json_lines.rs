@@ -1,7 +1,8 @@
 //! The lab's format for intermediate files: one line `{"Key":"oar","Value":"1"}` for each record.
 //!
-//! Tasks always sort and merge the engine's binary runs. In a job with this format, a map task
-//! converts its runs before it publishes them, and a reduce task converts them back.
+//! Internally, tasks always sort and merge *runs*, the engine's binary files of sorted records. In a job that uses the
+//! JSON format, a map task converts its runs to JSON lines before it publishes them, and a reduce task converts them
+//! back.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
 

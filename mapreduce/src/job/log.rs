@@ -49,7 +49,8 @@ pub enum LogError {
 impl JobLog {
     /// Opens the log of a job with one coordinator, in `folder`.
     ///
-    /// Without a folder the log is in memory, and the job starts over when its coordinator does.
+    /// If `folder` is `None`, the log is kept in memory, so the job starts from scratch if its coordinator is
+    /// restarted.
     pub fn alone(folder: Option<&Path>) -> Result<Self, LogError> {
         let persister: Box<dyn Persister> = match folder {
             Some(folder) => {

@@ -15,8 +15,8 @@ use super::summary::TaskSummary;
 use crate::engine::input::Split;
 use crate::engine::spelling::Difference;
 
-/// Asks a coordinator for the job's [`Description`]. The argument is the worker's [`REVISION`];
-/// workers of revision 1 send `()`.
+/// Asks a coordinator for the job's [`Description`]. The argument is the worker's protocol revision, [`REVISION`]. A
+/// worker of revision 1 sends `()` instead.
 pub(super) const DESCRIBE: Method = Method::urgent("Job.Describe");
 
 /// Sends a [`TaskRequest`]. The [`TaskReply`] may take up to [`PARKED_MAX`].
@@ -25,7 +25,8 @@ pub(super) const NEXT: Method = Method::urgent("Job.Next");
 /// Sent from one coordinator to another, which replies once it knows that the job has ended.
 pub(super) const AWAIT_END: Method = Method::urgent("Job.AwaitEnd");
 
-/// Sends a [`ReadRequest`]. The reply is the bytes, which are fewer only at the end of the file.
+/// Reads part of a file. The argument is a [`ReadRequest`], and the reply is the bytes. The reply is shorter than
+/// requested only at the end of the file.
 pub(super) const READ: Method = Method::bulk("Files.Read");
 
 /// The protocol revision of these messages. A worker can join a job only if its revision supports
@@ -42,8 +43,8 @@ pub struct Description {
     pub(super) cluster_id: u64,
     /// The id of the coordinator that sends this description.
     pub(super) node_id: u64,
-    /// The ids and addresses of all coordinators. Empty if there is only one, which need not know
-    /// the address by which workers reach it.
+    /// The ids and addresses of all coordinators. Empty if the job has a single coordinator, because that coordinator
+    /// may not know the address at which workers reach it.
     pub(super) coordinators: Vec<(u64, String)>,
     /// The number of reduce tasks.
     pub(super) reduces: u32,
@@ -80,8 +81,8 @@ pub enum Recipe {
     /// These shell commands, without counters or settings. Workers of every release support this
     /// recipe.
     ///
-    /// The lines of a reducer's input are compared including their line ends, so `k TAB 1` sorts
-    /// before `k`.
+    /// With this recipe, a reducer's input lines are sorted with their line feeds included. A tab sorts before a line
+    /// feed, so `k TAB 1` comes before `k`.
     Commands(Commands),
     /// Shell commands with the settings and the counters of Hadoop Streaming.
     Streaming(Streaming),
@@ -170,16 +171,17 @@ pub(super) struct Assignment {
 /// The input of a task.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum TaskInput {
-    /// A map task reads a split. Each of its pieces comes with the stamp of its file.
+    /// The input of a map task: a split (ranges of input files), and the size and modification time of the file behind
+    /// each range.
     Split(Split, Vec<FileStamp>),
     /// A reduce task reads one file of each map task.
     MapOutputs(Vec<MapOutput>),
-    /// There is no input. The first reduce task gets this if all map tasks reported zero records.
+    /// The task has no input. This is sent for reduce task 0 if all map tasks reported that they produced no records.
     NoRecords,
 }
 
-/// The size and modification time of a file. A worker compares stamps to check whether its local
-/// file at an input's path is the same as the coordinator's.
+/// The size and modification time of a file. If a worker has a local file at an input's path, it compares that file's
+/// stamp with the coordinator's. If they match, it reads the local file instead of fetching the input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FileStamp {
     bytes: u64,
@@ -215,14 +217,14 @@ pub(super) struct ReadRequest {
     pub(super) len: u32,
 }
 
-/// A description carries the scripts of the job and the files that they need.
+/// The size limit is raised because a description contains the job's scripts and the files that they need.
 impl Wire for Description {
     const MAX_BYTES: usize = 64 << 20;
 }
 
 impl Wire for TaskRequest {}
 
-/// The assignment of a reduce task names every map task, and there may be thousands.
+/// The size limit is raised because the assignment of a reduce task lists every map task, and there may be thousands.
 impl Wire for TaskReply {
     const MAX_BYTES: usize = 16 << 20;
 }

@@ -118,7 +118,8 @@ pub struct RunningJob {
     coordinator: Coordinator,
     description: Description,
     program: Arc<dyn Program>,
-    /// The fingerprint of the job that was asked for. The log may hold another job.
+    /// The fingerprint (a checksum of input and program) of the job that the caller asked to run. It is compared with
+    /// the one in the log, which may belong to a different job.
     fingerprint: u64,
     folder: Folder,
     secret: Option<Secret>,
@@ -172,8 +173,8 @@ impl RunningJob {
         Self::launch(log, definition, plan, program, options)
     }
 
-    /// Like [`start`](Self::start), but also continues a job that has failed, or that had another
-    /// reducer. The log must be that of a [lone coordinator](JobLog::alone).
+    /// Like [`start`](Self::start), but can also continue a job that has failed, or whose reducer has been changed.
+    /// `log` must belong to a job with a [single coordinator](JobLog::alone).
     ///
     /// The caller must ensure that the tasks selected by `reuse` would give the same results again.
     pub fn restart(
@@ -188,8 +189,8 @@ impl RunningJob {
         let definition = Definition::new(splits, recipe, options);
         let plan = definition.plan(options)?;
 
-        // Commit the restart before starting the coordinator, which would otherwise see a job that
-        // has already ended. The first leadership notification arrives once this peer has elected
+        // Commit the restart before starting the coordinator, which would otherwise see the old, already ended job.
+        // That needs a leader, so first wait for the leadership notification that arrives when this peer has elected
         // itself.
         log.replicated.leadership().next();
         let restart =
@@ -275,8 +276,8 @@ impl RunningJob {
         Ok(address)
     }
 
-    /// Keeps `server` open until the workers no longer need it. For programs that serve
-    /// [`service`](Self::service) themselves.
+    /// Takes ownership of `server`, and keeps it open until the workers no longer need it. This is for programs that
+    /// run their own server for [`service`](Self::service).
     pub fn keep(&mut self, server: TcpServer) {
         self.server = Some(server);
     }

@@ -25,7 +25,7 @@ pub enum Command {
         /// The events, in the order of their arrival.
         events: Vec<Event>,
     },
-    /// Like `Step`, and records the totals of the attempts that the events report as done.
+    /// Like `Step`, but also records the counters and record counts of the attempts that the events report as done.
     StepWithTotals {
         /// As in `Step`.
         now: Millis,
@@ -53,7 +53,8 @@ pub struct AttemptTotals {
     pub(super) counters: Counters,
 }
 
-/// The snapshot of a job that has totals. Any other job's snapshot is an `Option<Job>`.
+/// The snapshot format for a job whose attempts have reported counters or record counts (`AttemptTotals`). Any other
+/// job is stored as a plain `Option<Job>`.
 #[derive(Serialize, Deserialize)]
 struct SnapshotWithTotals {
     job: Option<Job>,
@@ -135,7 +136,8 @@ impl Applied {
         }
     }
 
-    /// Each task, with the totals of the attempt that has finished it, if there are any.
+    /// Iterates over all tasks. Each comes with the counters and record count of the attempt that finished it, or
+    /// `None` if the task is unfinished or reported none.
     fn totals_of_tasks(&self) -> impl Iterator<Item = (TaskId, Option<&AttemptTotals>)> {
         let tasks = self.job.iter().flat_map(Job::tasks);
         tasks

@@ -58,7 +58,8 @@ impl Counters {
 /// The counters and messages of one attempt.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct TaskSummary {
-    /// The job's counters are the sums over the attempts that finished their tasks.
+    /// This attempt's counters. They are added to the job's counters only if this is the attempt that finishes its
+    /// task.
     pub counters: Counters,
     /// The number of records that a map task has made.
     pub(super) records: u64,

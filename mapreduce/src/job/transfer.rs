@@ -26,7 +26,8 @@ const READER_THREADS: usize = 2;
 /// How often a chunk is requested before its file counts as missing.
 const TRIES: u32 = 5;
 
-/// Serves the files of a job. A request holds a [`FileName`], so it cannot reach any other path.
+/// Serves a job's files to other processes. A request identifies a file by a [`FileName`] instead of a path, so it
+/// cannot read any file outside the job.
 pub(super) struct FileService(Sender<(ReadRequest, ReplySlot)>);
 
 impl FileService {
@@ -166,8 +167,8 @@ impl Fetcher {
 
     /// Requests one chunk.
     ///
-    /// Each retry uses a new connection, because a call on a new connection waits until it is
-    /// established. A call on the broken connection would fail at once.
+    /// Each retry uses a new connection. A call on the broken connection would fail immediately, whereas a call on a
+    /// new one waits for the attempt to connect.
     fn request(&self, origin: Origin<'_>, request: &ReadRequest) -> Result<Vec<u8>, FetchError> {
         let args = codec::encode(request).expect("plain data can be encoded");
         let address = match origin {

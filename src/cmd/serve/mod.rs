@@ -19,8 +19,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let _allocator = memory::settle(args.memory);
     oarlock_server::check_memory().map_err(with_exit_code)?;
 
-    // Attach this thread to the node's thread supervisor, which handles the failure of a thread, before any other
-    // thread starts. The logging and signal threads are then supervised too.
+    // Enter the node's thread supervisor, which handles the failure of a thread, before starting any thread. The
+    // logging and signal threads then belong to it too.
     let handle = Handle::default();
     let _entered = handle.thread_supervisor().enter();
     let logging = logging::start(&args.log).context("cannot start the logging thread")?;

@@ -1,9 +1,11 @@
-//! The coordinator's thread: it writes the workers' reports to the log, and hands out the tasks
-//! that the rules choose.
+//! The coordinator's main thread. It commits the workers' reports and requests to the job's Raft log as events.
+//! Applying the log runs the state machine in `rules`, which decides which worker gets which task. This thread then
+//! sends those decisions to the workers.
 //!
-//! Events are batched: all that arrive while one entry is being committed share the next entry.
-//! Workers use long polling. If there is no task for a worker, its request is *parked*, and is
-//! answered when a task can start, or with a request to ask again after `PARKED_MAX`.
+//! Events are batched: all events that arrive while one log entry is being committed go into the next entry.
+//!
+//! Workers use long polling. If there is no task for a worker, its request is *parked*: the reply is delayed until a
+//! task can start. After `PARKED_MAX` without a task, the worker is told to ask again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,8 +25,8 @@ use crate::job::rules::{Event, Job, Millis, Order, Plan, Task, TaskId};
 use crate::job::state::{AttemptTotals, Command, JobState};
 use crate::job::summary::TaskSummary;
 
-/// The delay before a rejected entry is submitted again. A leader rejects entries while it
-/// bootstraps its cluster.
+/// The delay before a log entry that Raft has rejected is submitted again. For example, a leader rejects entries while
+/// it is bootstrapping its cluster.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
 
 /// A message to the scheduler's thread.
@@ -37,9 +39,10 @@ pub(super) enum Notice {
     Leads(bool),
     /// The collector has finished, with this event as its result.
     Collected(Event),
-    /// Another coordinator wants a reply once this one knows that the job has ended.
+    /// Another coordinator asks to be notified, through this reply, once this coordinator knows that the job has ended.
     AwaitEnd(ReplySlot),
-    /// The program is about to exit. The sender is dropped once the workers know of the job's end.
+    /// The program is about to exit, and waits on this channel. The scheduler drops the sender once the workers have
+    /// been told that the job has ended.
     Dismiss(Sender<()>),
 }
 
@@ -76,9 +79,10 @@ pub(super) struct Scheduler {
 #[derive(Default)]
 struct Batch {
     events: Vec<Event>,
-    /// The requests that the entry answers, each with the index of its [`Event::Asks`].
+    /// The task requests that will be answered once the entry is applied. Each comes with the index of its
+    /// [`Event::Asks`] in `events`, which is also the index of the resulting order.
     requests: Vec<(usize, OpenRequest)>,
-    /// The totals of the attempts that the events report as done.
+    /// The record counts and counters of the attempts that `events` report as done.
     totals: Vec<AttemptTotals>,
 }
 
@@ -111,7 +115,7 @@ impl Scheduler {
     /// The body of the thread. It returns when the log has stopped.
     pub(super) fn run(mut self, notices: &Receiver<Notice>) {
         if !self.setup.has_peers {
-            // A lone coordinator is about to elect itself. Requests wait in the channel until then.
+            // A single coordinator is about to elect itself, so wait for that. Requests stay in the channel meanwhile.
             self.is_leader = self.setup.replicated.leadership().next().flatten().is_some();
         }
 
@@ -196,7 +200,8 @@ impl Scheduler {
             batch.events.push(event);
             batch.add_request(request);
         } else if state.holds(|job| job.is_busy(worker)) {
-            // The worker never received its assignment. The rules will repeat it.
+            // The job's state says that this worker is running a task, but it has asked without a report. It must have
+            // missed its assignment, and applying the request sends that assignment again.
             batch.add_request(request);
         } else {
             self.workers.park(request);
@@ -214,8 +219,8 @@ impl Scheduler {
         }
     }
 
-    /// Commits the batch and replies to its workers. Then does the same for parked workers, as
-    /// long as there are tasks for them.
+    /// Commits the events in `batch` as one log entry, and replies to the workers that sent them. Then commits further
+    /// entries that assign tasks to parked workers, for as long as tasks can be started.
     fn schedule(&mut self, mut batch: Batch) {
         self.retry_at = None;
         if self.announce_end(&mut batch) {
@@ -259,10 +264,10 @@ impl Scheduler {
         }
     }
 
-    /// If the job has ended, tells every waiting caller, and returns true.
+    /// If the job has ended, sends that news to all waiting workers and coordinators, and returns `true`.
     ///
-    /// This needs no log entry, because the end is final. An entry might not even commit, because
-    /// the other coordinators may already have exited.
+    /// These replies do not go through the log, because a job's end is final. A new log entry might not even commit,
+    /// since the other coordinators may already have exited.
     fn announce_end(&mut self, batch: &mut Batch) -> bool {
         let Some(end) = self.setup.state.look(|job| job.and_then(Job::end).cloned()) else {
             return false;
@@ -281,7 +286,8 @@ impl Scheduler {
         self.workers.redirect(batch.into_requests(), leader);
     }
 
-    /// Commits an entry, and returns the orders that applying it has produced.
+    /// Commits `command` to the log, and returns the result of applying it: one order (a reply for a worker) per event.
+    /// Returns `None` if the log rejects it.
     fn submit(&mut self, command: &Command) -> Option<Vec<Order>> {
         let error = match self.setup.replicated.submit(command) {
             Ok(orders) => return Some(orders),
@@ -298,7 +304,8 @@ impl Scheduler {
         None
     }
 
-    /// Sends an order of the rules to the worker that it is for.
+    /// Answers a worker's `request` with the `order` that the job's state machine has produced for it. For
+    /// `Order::Wait`, the request is parked instead.
     fn pass_on(&mut self, order: Order, request: OpenRequest) {
         let reply = match order {
             Order::Do(task, attempt) => TaskReply::Work(self.assignment(task, attempt)),

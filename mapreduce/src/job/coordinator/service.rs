@@ -15,8 +15,8 @@ pub(super) struct JobService {
     description: Vec<u8>,
     /// The lowest protocol revision at which a worker can decode `description`.
     revision: u32,
-    /// The reply for workers of a lower revision. They can decode it, and it makes them exit
-    /// because it names a program that they do not have.
+    /// The description that is sent instead to a worker whose protocol revision is too old. Such a worker can decode
+    /// it, but exits, because it names a program that the worker does not have.
     refusal: Vec<u8>,
     warn_of_old_worker: Once,
 }

@@ -9,12 +9,12 @@ use oarlock_rpc::{ReplySlot, codec};
 use crate::job::message::{PARKED_MAX, TaskReply};
 use crate::job::rules::WorkerId;
 
-/// After the job has ended, how long the coordinator waits until it has told all idle workers. They
-/// normally ask at once, unless their machine is overloaded.
+/// After the job has ended, the maximum time that the coordinator waits for idle workers to ask for a task, so that it
+/// can tell them to exit. They normally ask immediately, unless their machine is overloaded.
 const DISMISSAL_MAX: Duration = Duration::from_secs(10);
 
-/// After the job has ended, how long the coordinator waits for workers that are still running a
-/// redundant attempt.
+/// After the job has ended, the maximum time that the coordinator waits for workers that are still running a task which
+/// another worker has already finished.
 const BUSY_DISMISSAL_MAX: Duration = Duration::from_secs(1);
 
 /// A worker's request for a task that has no reply yet.
@@ -41,8 +41,8 @@ pub(super) struct Workers {
     present: BTreeSet<WorkerId>,
     /// The processes that have disconnected and not reconnected.
     ///
-    /// Only a leader can log a disconnection. This coordinator may not have been the leader at the
-    /// time, so it remembers them in case it becomes the leader.
+    /// Only the leader can record a disconnection in the job's log. A follower keeps this set so that it can record the
+    /// disconnections if it becomes the leader later.
     disconnected: BTreeSet<u64>,
     dismissal: Option<Dismissal>,
 }
@@ -97,14 +97,15 @@ impl Workers {
         }
     }
 
-    /// Redirects all workers to the leader, which then also has to tell them when the job has
-    /// ended.
+    /// Redirects `requests` and all parked requests to `leader`. This coordinator then forgets its workers, because it
+    /// is now up to the leader to tell them when the job ends.
     pub(super) fn redirect(&mut self, requests: Vec<OpenRequest>, leader: Option<u64>) {
         self.reply_to_all(requests, &TaskReply::NotLeader(leader));
         self.present.clear();
     }
 
-    /// Keeps `done` until all workers know that the job has ended, or the wait has timed out.
+    /// Starts the wait before shutdown. `done` is dropped, which wakes its receiver, once all workers have been told
+    /// that the job has ended or the wait has timed out.
     pub(super) fn begin_dismissal(&mut self, done: Sender<()>) {
         self.dismissal = Some(Dismissal { began: Instant::now(), _done: done });
     }
@@ -119,7 +120,8 @@ impl Workers {
         request.into_iter().chain(dismissal).min()
     }
 
-    /// Replies to requests that were parked for too long, and ends a dismissal that is over.
+    /// Tells workers whose requests have been parked for too long to ask again. Also ends the wait before shutdown (the
+    /// `Dismissal`) if all workers have been told of the job's end, or if that wait has timed out.
     pub(super) fn expire(&mut self, now: Instant, is_busy: impl Fn(WorkerId) -> bool) {
         while self.parked.front().is_some_and(|request| request.expires_at <= now) {
             let request = self.parked.pop_front().expect("the queue has a front");

@@ -115,7 +115,7 @@ impl Iterator for Values<'_> {
     }
 }
 
-/// Reads sorted records one ahead, to see where the values of a key end.
+/// Reads sorted records with one record of lookahead, in order to detect where the values of a key end.
 struct Lookahead {
     records: Records,
     next: Option<(Vec<u8>, Vec<u8>)>,

@@ -21,8 +21,9 @@ const SEEN_WORDS_MAX: usize = 500_000;
 /// The peak memory per remembered word, which is reached while the hash set grows.
 const SEEN_WORD_BYTES: usize = 128;
 
-/// The sample that is checked for different spellings of a word accepts ASCII words until it has
-/// this size, and other words until it has twice this size.
+/// The size of the sample of words that is checked for different spellings of the same word. ASCII words are added
+/// until the sample has this size. Non-ASCII words, which are the ones that can differ in their Unicode form, are added
+/// until it has twice this size.
 const SAMPLED_WORDS: usize = 50_000;
 
 /// The number of files that are reported individually for each kind of warning.
@@ -35,9 +36,9 @@ const WARNED_FILES_MAX: usize = 3;
 pub struct Index;
 
 impl Index {
-    /// The index as a program that decodes its input and refuses binary files. Plan its splits with
-    /// [`Planner::decoding`](crate::engine::input::Planner::decoding). Words that differ only in
-    /// the `ignored` ways are one word.
+    /// Returns the index as a program that converts its input from `encoding` and rejects binary files. Words that
+    /// differ only in the `ignored` ways count as the same word. Divide the input for this program with
+    /// [`Planner::decoding`](crate::engine::input::Planner::decoding).
     ///
     /// Guessed encodings are logged as warnings with the target `JOB`. So are words that differ
     /// only in their Unicode form, unless `is_exact` is set.
@@ -106,7 +107,8 @@ struct DecodingIndex {
     encoding: Encoding,
     ignored: Vec<Difference>,
     is_exact: bool,
-    /// The warnings that were logged. A file may be mapped in parts, or more than once.
+    /// The warnings that have already been reported. They are remembered to avoid duplicates, because a file may be
+    /// mapped in several parts, or more than once.
     logged: Mutex<BTreeSet<Warning>>,
 }
 

@@ -12,8 +12,8 @@ use crate::job::summary::TaskSummary;
 
 /// The code that the tasks of a job run.
 ///
-/// A program needs only [`map`](Self::map) and [`reduce`](Self::reduce). Workers call the methods
-/// whose names end in `_task`; a program overrides those to report counters and messages.
+/// A program only has to implement [`map`](Self::map) and [`reduce`](Self::reduce). Workers call the methods whose
+/// names end in `_task`, which by default forward to the plain methods. Override those to report counters and messages.
 pub trait Program: Send + Sync + 'static {
     /// Turns a part of the input into records.
     fn map(&self, part: &Part<'_>, out: &mut Mapped) -> Result<(), Failure>;
@@ -72,8 +72,8 @@ pub trait Program: Send + Sync + 'static {
         self.reduce(records, is_last_try, out)
     }
 
-    /// Runs as the first reduce task of a [`Streaming`](crate::job::Streaming) job whose map tasks
-    /// produced no records, so that `wc -l` can write its 0. Default: writes nothing.
+    /// Writes the output of a [`Streaming`](crate::job::Streaming) job whose map tasks produced no records at all. It
+    /// runs as the first reduce task, so that a reducer such as `wc -l` can still print its 0. Default: writes nothing.
     fn reduce_nothing(
         &self,
         _out: &mut dyn Write,

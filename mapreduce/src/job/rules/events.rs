@@ -1,11 +1,11 @@
-//! The input of the rules, [`Event`], and their output, [`Order`].
+//! The input and the output of the coordinator's state machine: [`Event`] and [`Order`].
 
 use serde::{Deserialize, Serialize};
 
 use super::task::{TaskId, WorkerId};
 
-/// An input to the coordinator's rules. Where a `TaskId` is followed by a `u32`, that is the number
-/// of the attempt.
+/// An input to the coordinator's state machine. In variants with a `TaskId` followed by a `u32`, the `u32` is the
+/// number of the attempt, that is, of one execution of the task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
     /// A process with workers has joined the job.

@@ -1,8 +1,8 @@
 //! The coordinator's decisions: which worker gets which task, which tasks run again, and when the
 //! job is over.
 //!
-//! This module has no clock, lock or I/O. The time is an argument, so the same events lead to the
-//! same state at every coordinator.
+//! This module is a deterministic state machine, with no clock, lock or I/O. The current time is passed in with each
+//! event, so the same events lead to the same state at every coordinator.
 //!
 //! - A worker runs one task at a time. If it asks for a task while it should be running one, the
 //!   assignment was lost, and is sent again.
@@ -136,7 +136,8 @@ impl Job {
 
     /// How many idle workers would get a task if they asked at the time `now`.
     ///
-    /// Once the job has ended there is no limit, because every worker gets the order to leave.
+    /// Once the job has ended, this is `usize::MAX`, because every worker that asks gets an immediate reply that tells
+    /// it to exit.
     pub fn startable(&self, now: Millis) -> usize {
         if self.end.is_some() {
             return usize::MAX;
@@ -190,11 +191,11 @@ impl Job {
         self.plan.maps == plan.maps && self.plan.reduces == plan.reduces
     }
 
-    /// Continues the job under `plan`, which must have the same numbers of tasks, as if no attempt
-    /// had ever failed.
+    /// Restarts the job with a new `plan`, and forgets all earlier failures. `plan` must have the same numbers of map
+    /// and reduce tasks as the old one.
     ///
-    /// Finished map tasks stay finished. Finished reduce tasks do so only if `keeps_reduces` is set
-    /// and the fingerprint is unchanged.
+    /// Finished map tasks stay finished. Finished reduce tasks stay finished only if `keeps_reduces` is set and `plan`
+    /// has the same fingerprint (the checksum of input and program) as before.
     pub(super) fn restart(&mut self, plan: Plan, keeps_reduces: bool) {
         let keeps_reduces = keeps_reduces && plan.fingerprint == self.plan.fingerprint;
         self.plan = plan;
@@ -206,7 +207,8 @@ impl Job {
         for task in &mut self.reduces {
             task.forget_attempts(self.now, keeps_reduces);
         }
-        // A process counts as connected again once one of its workers asks for a task.
+        // Mark all processes as disconnected. A process counts as connected again once one of its workers asks for a
+        // task.
         for process in self.processes.values_mut() {
             process.is_gone = true;
         }
@@ -241,8 +243,8 @@ impl Job {
         }
     }
 
-    /// Whether the job is in its map phase. It returns there when map output is lost that a reduce
-    /// task still needs.
+    /// Whether the job is in its map phase. A job goes back to that phase if the output of a map task is lost while a
+    /// reduce task still needs it.
     fn is_mapping(&self) -> bool {
         !all_done(&self.reduces) && !all_done(&self.maps)
     }
@@ -256,7 +258,8 @@ impl Job {
         self.tasks().find_map(|(id, task)| Some((id, task.running_at(worker)?)))
     }
 
-    /// How long a task of the current phase may run before it gets a backup attempt.
+    /// How long a task of the current phase may run before it counts as slow, and a second worker may start it too (a
+    /// backup attempt).
     fn backup_after(&self) -> Millis {
         let durations = || self.phase().iter().filter_map(Task::duration);
         let total: Millis = durations().sum();
@@ -298,7 +301,8 @@ impl Job {
         }
     }
 
-    /// Records the end of an attempt, if it is `worker`'s. Returns the task, if the attempt exists.
+    /// Records that `attempt` of the task `id` has ended in `state`. The report is ignored if the attempt was not
+    /// assigned to `worker`. Returns the task, or `None` if there is no such attempt.
     fn end_attempt(
         &mut self,
         worker: WorkerId,
@@ -325,8 +329,9 @@ impl Job {
 
     /// Records that `worker` could not fetch files from `process`.
     ///
-    /// If that process is still connected to the coordinator, the worker presumably cannot reach
-    /// it. Rerunning the tasks could then repeat forever, so the attempt counts as a failure.
+    /// The tasks whose files `process` had are run again. If `process` is still connected to the coordinator, the cause
+    /// is presumably that the two workers cannot reach each other. Rerunning the tasks could then repeat forever, so in
+    /// that case the attempt also counts towards the task's failure limit.
     fn fail_fetch(&mut self, worker: WorkerId, id: TaskId, attempt: u32, process: u64) {
         if self.is_connected(process) {
             let reason = format!(

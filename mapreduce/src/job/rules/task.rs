@@ -8,8 +8,8 @@ pub type Millis = u64;
 /// A worker: a thread that runs one task at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WorkerId {
-    /// The id of the worker's process. A worker process draws a random id. A coordinator's process
-    /// has the coordinator's id, which survives a restart.
+    /// The id of the worker's process. A separate worker process chooses a random id. Workers inside a coordinator's
+    /// process use that coordinator's id, which stays the same across restarts.
     pub process: u64,
     /// The number of the thread within its process.
     pub slot: u32,
@@ -121,8 +121,8 @@ impl Task {
 
     /// Records how attempt `number` has ended.
     ///
-    /// A finished task stays finished. An attempt that was marked as lost can still finish the
-    /// task, if its report arrives first.
+    /// If another attempt has already finished the task, this attempt is only marked as late. An attempt that was
+    /// marked as lost can still finish the task, if it reports success before any other attempt does.
     pub(super) fn end(&mut self, number: u32, state: AttemptState, now: Millis) {
         let is_done = self.is_done();
         let Some(attempt) = self.attempts.get_mut(number as usize) else { return };
@@ -153,7 +153,8 @@ impl Task {
 
     /// Marks all attempts as lost, except the one that finished the task if `keeps_result` is set.
     ///
-    /// The attempts are not removed, because their numbers are part of their file names.
+    /// The attempts stay in the list. An attempt's index is part of its file names, so a new attempt must not reuse the
+    /// index of an old one.
     pub(super) fn forget_attempts(&mut self, now: Millis, keeps_result: bool) {
         for attempt in &mut self.attempts {
             if !(keeps_result && attempt.outcome == AttemptState::Done) {

@@ -17,18 +17,18 @@ use crate::job::message::{
 };
 use crate::job::transfer::Origin;
 
-/// The initial back-off after a round in which no coordinator was the leader or accepted a
-/// connection.
+/// The initial back-off after a round in which the worker tried every coordinator and did not reach a leader.
 ///
-/// A process that is not listening yet cannot notify a worker, so the worker has to keep
-/// reconnecting. The back-off doubles after each such round.
+/// The worker has to poll, because a coordinator that has not started yet cannot notify it. The back-off doubles after
+/// each unsuccessful round, up to `BACKOFF_MAX`.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// How long the workers in a coordinator's own process keep trying if no coordinator answers.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time-out of a request, well above the time for which a coordinator may park it.
+/// The timeout of a request. It is well above `PARKED_MAX`, the time for which a coordinator may delay its reply while
+/// it has no task.
 const CALL_TIMEOUT: Duration = PARKED_MAX.saturating_mul(3);
 
 /// Why a worker has ended before its job did.
@@ -90,8 +90,8 @@ impl Coordinators {
         Ok(Self::new(connections, LOCAL_TIMEOUT))
     }
 
-    /// Gets the job's description from one of `addresses`, and connects to all coordinators that
-    /// it names. They know this process by the id `process`.
+    /// Gets the job's description from one of `addresses`, and connects to all coordinators of the job. `process` is
+    /// the id with which this process identifies itself to them.
     pub(super) fn join(
         addresses: &[String],
         process: u64,
@@ -167,7 +167,8 @@ impl Coordinators {
     }
 }
 
-/// Connects to a coordinator as a peer, so that the coordinator notices a disconnection.
+/// Connects to a coordinator with a peer connection instead of a client connection. A peer connection carries this
+/// process's id, so the coordinator can tell when this process disconnects.
 fn connect(
     me: Identity,
     node_id: u64,

@@ -56,8 +56,8 @@ pub enum Files {
     Served {
         /// The folder.
         folder: PathBuf,
-        /// The `host:port` at which the other processes reach this one. `None` takes the address
-        /// by which this machine reaches the coordinator, and any free port.
+        /// The `host:port` at which other processes can reach this one. With `None`, the host is the local address of
+        /// this machine's route to the coordinator, and the port is any free one.
         listen: Option<String>,
     },
 }
@@ -216,8 +216,8 @@ fn serve_files(
     Ok((server, address))
 }
 
-/// The host of `requested` with the port that `server` listens on, which the system chooses if the
-/// requested port is 0.
+/// Returns `requested` with its port replaced by the one that `server` actually listens on. They differ if the
+/// requested port was 0, which lets the system choose.
 pub(super) fn bound_address(requested: &str, server: &TcpServer) -> String {
     let host = requested.rsplit_once(':').map_or(requested, |(host, _)| host);
     let port = server.local_addr().map_or(0, |address| address.port());

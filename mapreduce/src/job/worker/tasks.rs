@@ -29,14 +29,16 @@ pub(super) struct TaskRunner {
     pub(super) fetcher: Fetcher,
     /// The folder that this process writes into.
     pub(super) folder: Folder,
-    /// Whether `folder` is the job's folder, which holds the map outputs that have no address.
+    /// Whether `folder` is the job's own folder, shared with the coordinator. If so, a map output that has no address
+    /// can be read from it directly.
     pub(super) is_job_folder: bool,
     /// The id of this process.
     pub(super) process: u64,
     /// The number of reduce tasks.
     pub(super) reduces: u32,
     pub(super) intermediate: Intermediate,
-    /// Whether summaries go to the coordinator. Otherwise this process logs their messages.
+    /// Whether each attempt's counters and messages are sent to the coordinator. If not, this process logs the messages
+    /// itself.
     pub(super) sends_summaries: bool,
 }
 
@@ -168,8 +170,8 @@ impl TaskRunner {
         let mut lines = self.folder.create(name)?;
         json_lines::from_run(run, &mut lines)?;
 
-        // JSON lines have no end marker, so a reader would not notice if a power failure truncated
-        // the file.
+        // Sync the file. Unlike the binary format, JSON lines have no end marker, so a reader would not notice if a
+        // power failure had truncated the file.
         lines.file.sync_all()?;
         Ok(lines)
     }
@@ -259,7 +261,8 @@ impl TaskRunner {
             }
         };
 
-        // Fetching writes at offsets, so the copy's position stays at its start.
+        // `fetch` uses positioned writes, so the copy's file position is still at the start afterwards, and needs no
+        // rewind.
         let copy = tempfile::tempfile_in(self.folder.path())?;
         match self.fetcher.fetch(origin, FileRange::whole(name), &copy) {
             Ok(()) => Ok(copy),

@@ -52,7 +52,7 @@ pub(super) fn first_failing_line(mut fails_on: impl FnMut(u64) -> bool) -> Blame
     Blame::Line(bad)
 }
 
-/// A writer that passes on the first lines of its input, and then acts as a closed pipe.
+/// A writer that forwards only the first `count` lines written to it. After that, writes fail with `BrokenPipe`.
 pub(super) struct FirstLines<'a> {
     to: &'a mut dyn Write,
     remaining: u64,

@@ -1,7 +1,7 @@
 //! Finds commands that cannot run, before any task has run.
 //!
-//! A command is rejected only if it is certain to fail. So only the programs of its first pipeline
-//! are looked up: later pipelines may follow a `cd`, or never run at all.
+//! A command is rejected only if it is certain to fail. For that reason, only the programs in its first pipeline are
+//! looked up. A later pipeline might run after a `cd`, or never run at all.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -25,8 +25,8 @@ impl Commands {
     /// Checks that the commands can start in `folder`: their syntax, and that their programs and
     /// scripts exist and can be executed.
     ///
-    /// If `runs_here` is false, only other machines run the commands, and the check leaves out the
-    /// programs that may be installed only there.
+    /// `runs_here` is `false` if only other machines will run the commands. Programs that might be installed only on
+    /// those machines are then not checked.
     pub fn check(&self, folder: &Path, runs_here: bool) -> Result<(), Failure> {
         let checker = Checker { folder, runs_here };
         let commands = [
@@ -132,8 +132,8 @@ pub(super) fn check_program_file(path: &Path) -> Result<(), String> {
     interpreter_of(path, Started::Directly)?.map_or(Ok(()), |path| check_interpreter(&path))
 }
 
-/// Returns the interpreter that the `#!` line of a program names, if it has such a line. Fails if
-/// the file cannot be executed with any interpreter.
+/// Returns the interpreter named by the `#!` line of the program at `path`, or `None` if it has no such line. Fails if
+/// the file cannot be executed, whether or not the interpreter exists.
 fn interpreter_of(path: &Path, started: Started) -> Result<Option<String>, String> {
     let metadata = path.metadata().map_err(|error| error.to_string())?;
     if metadata.is_dir() {
@@ -162,7 +162,8 @@ fn interpreter_of(path: &Path, started: Started) -> Result<Option<String>, Strin
         return if started == Started::ByShell { Ok(None) } else { Err(cause.to_owned()) };
     };
 
-    // Perl accepts a carriage return after its options. Other interpreters take it for an option.
+    // A carriage return at the end of the `#!` line breaks most scripts, because it becomes part of the interpreter's
+    // name or last option. Perl is the exception: it accepts one after its options.
     let is_perl_with_options = shebang.contains("perl -");
     if shebang.ends_with('\r') && !is_perl_with_options {
         return Err(

@@ -49,18 +49,19 @@ pub struct Streaming {
     pub commands: Commands,
     /// How the lines of the map command are partitioned and sorted.
     pub keys: KeyFormat,
-    /// Whether the lines of the map command are the job's output, unsorted and in the order of the
-    /// input. They all go to the first reduce task, which only copies them.
+    /// Whether the job has no reduce phase. The map command's lines are then the job's output, in the order of the
+    /// input instead of sorted. Internally they all go to the first reduce task, which only copies them.
     pub is_map_only: bool,
     /// Whether one process of the map command reads all files of a task, one after another.
     /// Otherwise each file gets its own process.
     pub shares_processes: bool,
-    /// The header lines of input files, as pairs of a file's path and its header. A map process
-    /// that reads a later part of such a file gets the header first.
+    /// The header lines of input files that are split among several tasks, as pairs of a file's path and its header. A
+    /// map process that starts in the middle of such a file is given the header first.
     pub headers: Vec<(Vec<u8>, Vec<u8>)>,
     /// The names and values of environment variables that the commands get on every machine.
     pub environment: Vec<(String, String)>,
-    /// Other variables that the commands use. Each worker compares them with its own.
+    /// The other environment variables that the commands use, whose values are not sent. Each worker checks that it has
+    /// the same values as the coordinator.
     pub variables: Vec<Variable>,
 }
 

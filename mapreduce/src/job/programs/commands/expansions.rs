@@ -1,7 +1,7 @@
 //! Finds the environment variables and glob patterns in a command, and their current values.
 //!
-//! A command with the same text may give different results once these values change, so they are
-//! compared before a stopped job resumes.
+//! A command's results can depend on these values even if its text is unchanged. Before a stopped job is resumed, they
+//! are therefore compared with the values that the job started with.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
@@ -16,13 +16,13 @@ const WILDCARDS: [char; 3] = ['*', '?', '['];
 
 /// Returns the values that `command` gets from its environment when it runs in `folder`.
 ///
-/// These are the values of the environment variables that it names, and the names of the files that
-/// its glob patterns match. The key of each value describes it for the user.
+/// These are the values of the environment variables that `command` mentions, and the names of the files that its glob
+/// patterns match. Each key in the map is a description for the user, such as `$TAG`.
 pub fn surroundings_of(command: &str, folder: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut values = BTreeMap::new();
 
-    // A name without `$` counts too, as in awk's `ENVIRON["TAG"]`. `_` is excluded, because shells
-    // set it unpredictably.
+    // Treat every word as a possible variable name, even without a `$`, to cover cases such as awk's `ENVIRON["TAG"]`.
+    // The variable `_` is excluded, because shells set it unpredictably.
     let names = command.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     for name in names.filter(|name| !["", "_"].contains(name)) {
         if let Some(value) = env::var_os(name) {
@@ -43,8 +43,8 @@ pub(super) fn expanded_files(command: &str, folder: &Path) -> BTreeSet<PathBuf> 
     expandable_words(command).iter().flat_map(|word| expand(word, folder)).collect()
 }
 
-/// The words of `command` that the shell may expand to file names. Words with a command
-/// substitution are excluded, so expanding them runs no program.
+/// Returns the words of `command` that the shell may expand to file names. The caller has a shell expand them, so words
+/// with a command substitution are left out: expanding those would run a program.
 fn expandable_words(command: &str) -> BTreeSet<String> {
     let words = Script::parse(command).unwrap_or_default().words;
     let expanded = words.into_iter().filter(|word| word.literal.is_none());
@@ -52,8 +52,8 @@ fn expandable_words(command: &str) -> BTreeSet<String> {
     let mut found: BTreeSet<_> =
         texts.filter(|text| !text.contains(['(', '`'])).map(str::to_owned).collect();
 
-    // The parser does not look into `for … in`, `$(…)` and `sh -c '…'`. There, only a text that
-    // looks like a path counts, so that a `*` in an awk program does not stand for all files.
+    // The parser does not look inside `for … in`, `$(…)` and `sh -c '…'`, so also scan the raw text. Accept only words
+    // that look like paths here. Otherwise a `*` in an awk program would be taken as a pattern that matches all files.
     let is_path_character = |c: char| c.is_alphanumeric() || "._-/+*?[]~${}".contains(c);
     let unquoted = command.replace('"', "");
     let mut offset = 0;

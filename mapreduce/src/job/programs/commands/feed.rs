@@ -28,7 +28,8 @@ impl<'a> MapInput<'a> {
         }
     }
 
-    /// Writes the whole input. Between two files it adds a line end, if the first one has none.
+    /// Writes the complete input of the map process to `to`. If a file does not end with a line feed, one is added
+    /// before the next file.
     pub(super) fn write_to(&self, to: &mut dyn Write) -> io::Result<()> {
         let mut to = LineEndTracker { to, is_inside_line: false };
         for part in self.parts {
@@ -61,7 +62,8 @@ impl<'a> MapInput<'a> {
         }
     }
 
-    /// Names the file and the line that is line `number` of the input, counted from 1.
+    /// Translates line `number` of the process's input, counted from 1, into a file name and a line of that file, for
+    /// an error message.
     pub(super) fn name_line(&self, mut number: u64) -> Option<String> {
         for part in self.parts {
             let name = part.name.display();

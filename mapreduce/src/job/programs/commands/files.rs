@@ -1,8 +1,8 @@
 //! Finds the files that commands use.
 //!
-//! There are two sets of files. Those that the command line itself names are sent to the workers.
-//! Those that a command *uses* also include the files that its scripts mention. A stopped job may
-//! reuse its finished tasks only if none of the files that they used has changed.
+//! Two sets of files are computed. The files that a command line *names* are sent to remote workers. The files that a
+//! command *uses* are a larger set, which also includes the files that its scripts mention. That set decides whether a
+//! stopped job may reuse its finished tasks: it may only if none of those files has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -24,12 +24,12 @@ const SCRIPT_EXTENSIONS: [&str; 12] =
 const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 
 impl Commands {
-    /// Prepares the commands for workers on other machines, by attaching the files that they name
-    /// in `folder`, and the files `extra`.
+    /// Prepares the commands for workers on other machines, by attaching the contents of the files that they need.
+    /// These are the `extra` files, and the files that the commands name. Relative paths are resolved against `folder`.
     ///
-    /// A file below `folder` keeps its name. Any other file gets a new name, also in the commands.
-    /// Installed programs, such as the Python of a virtualenv, are not sent: they only work where
-    /// they are installed, so a worker must have them at the same path.
+    /// A file inside `folder` keeps its relative path. Any other file gets a new name, and the commands are rewritten
+    /// to use it. Installed programs, such as the Python of a virtualenv, are not attached, because they work only
+    /// where they are installed. A worker must have them at the same path.
     pub fn attach_files(mut self, folder: &Path, extra: &[PathBuf]) -> io::Result<Self> {
         let mut attachments = Attachments { folder, files: BTreeMap::new() };
         for path in extra {
@@ -84,7 +84,8 @@ impl Attachments<'_> {
         Ok(rewritten)
     }
 
-    /// Attaches the file `name` unless it is installed, and returns its name at the workers.
+    /// Attaches the file `name`, unless it is a system file or an installed program. Returns the path by which the
+    /// workers' commands must refer to it.
     fn name_at_workers(&mut self, name: &str) -> io::Result<String> {
         let path = Path::new(name);
         let absolute = std::path::absolute(self.folder.join(path))?;
@@ -118,8 +119,8 @@ impl Attachments<'_> {
 
 /// Returns the files that `command` is likely to read when it runs in `folder`.
 ///
-/// These are the files that it names directly, by a glob pattern or by a variable, and recursively
-/// the files and modules that those scripts mention.
+/// These are the files that `command` names directly, through a glob pattern or through a variable. If such a file is a
+/// script, the files and modules that it mentions are included too, recursively.
 ///
 /// A file whose name a script computes is not found.
 pub fn files_used_by(command: &str, folder: &Path) -> BTreeSet<PathBuf> {
@@ -168,8 +169,9 @@ fn words_of(command: &str) -> Vec<Word> {
     Script::parse(command).map_or_else(whole, |script| script.words)
 }
 
-/// The existing files that `word` names: as a whole, after an `=`, joined to a short option, or
-/// inside a longer text, as in `sh -c './m.sh | cat'` and `$(cat words.txt)`.
+/// Returns the existing files that `word` names. A file name may be the whole word, follow an `=`, or be attached to a
+/// short option, as in `-fa.txt`. It may also occur inside a longer word, as in `sh -c './m.sh | cat'` and
+/// `$(cat words.txt)`.
 fn files_named_by(word: &Word, command: &str, folder: &Path) -> BTreeSet<String> {
     let is_file = |name: &&str| folder.join(name).is_file();
     let literal = word.literal.as_deref();
@@ -193,7 +195,8 @@ fn short_option_values(word: &str) -> impl Iterator<Item = &str> {
     (1..=letters).map(move |start| &options[start..])
 }
 
-/// The paths that the mentions in `source`, which is the text of `script`, may stand for.
+/// Returns the paths that a script might refer to, whether or not they exist. `source` is the text of the script, and
+/// `script` is its path. Each word that could be a file or module name yields one or more candidates.
 fn paths_mentioned_in(source: &str, script: &Path, folder: &Path) -> BTreeSet<PathBuf> {
     let beside_script = script.parent().unwrap_or(Path::new(""));
     let extension = script.extension().unwrap_or("py".as_ref());
@@ -297,8 +300,9 @@ fn is_in_system_folder(path: &Path) -> bool {
     SYSTEM_FOLDERS.iter().any(|folder| path.starts_with(folder))
 }
 
-/// Whether the program at the absolute `path` needs the files around it: it belongs to a
-/// virtualenv, a conda environment or a version manager, or is a binary with its own `lib` folder.
+/// Whether the program at the absolute `path` is part of an installation, and would not work if it were copied alone.
+/// That is assumed if it belongs to a virtualenv, a conda environment or a version manager, or is a binary in a `bin`
+/// folder next to a `lib` folder.
 fn is_installed_program(path: &Path) -> bool {
     let Some(folder) = path.parent() else { return false };
     let Some(prefix) = folder.parent() else { return false };

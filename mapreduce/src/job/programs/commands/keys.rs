@@ -1,7 +1,8 @@
-//! The key of a line, the reduce task that the line goes to, and its place in the sort order.
+//! Processes the lines that a map command writes: extracts each line's key, chooses its reduce task, and determines its
+//! position in the sort order.
 //!
-//! The engine sorts records bytewise, by key and then by value. This file turns each line into a
-//! record whose bytewise order is the order that the user has asked for.
+//! The engine can only sort records bytewise, by key and then by value. To support numeric and reversed sorting, this
+//! module encodes each line as a record whose bytewise order is the order that the user asked for.
 
 use std::io::{self, Write};
 use std::str::FromStr;
@@ -87,8 +88,8 @@ fn end_of_field(line: &[u8], separator: u8, number: u32) -> usize {
 }
 
 impl KeyFormat {
-    /// Whether sorting by `sort_by` keeps lines adjacent that have the same key, or the same
-    /// partition fields. Most reducers rely on that.
+    /// Whether lines with the same key, or with the same partition fields, are still adjacent after sorting by
+    /// `sort_by`. Most reducers rely on that.
     pub fn sorts_groups_together(&self) -> bool {
         let last_of = |range: &FieldRange| range.last.unwrap_or(u32::MAX);
         let begins_with = |first: u32, last: u32| {
@@ -115,8 +116,8 @@ impl KeyFormat {
         &line[..end_of_field(line, self.separator, self.key_fields)]
     }
 
-    /// The hash that selects the reduce task of `line`. It is MD5, so that the output is
-    /// partitioned in the same way as by `madoop`.
+    /// The hash that selects the reduce task for `line`. It is MD5, so that the output is partitioned exactly as by
+    /// `madoop`, a Python implementation of Hadoop Streaming.
     pub(super) fn hash(&self, line: &[u8]) -> u128 {
         let mut hasher = Md5::new();
         if self.partition_by.is_empty() {
@@ -154,8 +155,8 @@ impl KeyFormat {
     }
 }
 
-/// Appends `text` so that no encoding is a prefix of another, and the bytewise order is kept: a
-/// zero byte becomes `0 1`, and `0 0` marks the end.
+/// Appends an encoding of `text` that sorts bytewise like `text` itself, and that is never a prefix of another text's
+/// encoding. A zero byte is written as `0 1`, and the terminator is `0 0`.
 fn encode_text(text: &[u8], out: &mut Vec<u8>) {
     for &byte in text {
         out.push(byte);
@@ -166,8 +167,8 @@ fn encode_text(text: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 0]);
 }
 
-/// Appends the decimal number at the start of `text`, so that the bytewise order is the numeric
-/// order, for any number of digits. As in `sort -n`, text without a number counts as zero.
+/// Parses the decimal number at the start of `text`, and appends an encoding of it whose bytewise order is the numeric
+/// order. This works for any number of digits. As in `sort -n`, text without a number counts as zero.
 fn encode_number(text: &[u8], out: &mut Vec<u8>) {
     const NEGATIVE: u8 = 0;
     const NOT_NEGATIVE: u8 = 1;

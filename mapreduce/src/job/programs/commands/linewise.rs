@@ -1,8 +1,8 @@
 //! Recognises map commands that are known to process each line independently.
 //!
-//! Such a command writes the same lines whether several files share one process or each file gets
-//! its own. A test run cannot prove that, so this file has a short allowlist of programs and
-//! options. Any other command might count lines, stop early or read a header.
+//! Such a command produces the same lines whether it reads several files in one process or each file in its own. A test
+//! run cannot prove that property, so this module uses a short allowlist of programs and options. Any other command
+//! might count lines, stop early or read a header.
 
 use std::path::Path;
 
@@ -23,7 +23,8 @@ impl Commands {
         let Some(script) = Script::parse(text) else { return false };
         let [pipeline] = &script.pipelines[..] else { return false };
 
-        // Anything else between the words is a redirection, an assignment or another operator.
+        // Apart from its words, the command may contain only pipes and white space. Anything else is a redirection, an
+        // assignment or another operator.
         let mut punctuation = text.to_owned();
         for word in pipeline.stages.iter().flat_map(|stage| &stage.words).rev() {
             punctuation.replace_range(word.span.clone(), "");

@@ -21,14 +21,14 @@ use crate::job::summary::TaskSummary;
 /// The name of a reducer's input in messages.
 const SORTED_INPUT: &str = "its sorted input";
 
-/// The number of output lines of a map process that are checked for a space in place of the tab
-/// after the key.
+/// How many of a map process's first output lines are checked for a common mistake: separating key and value with a
+/// space instead of a tab.
 const SAMPLED_LINES: u64 = 100;
 
 /// The reducers that treat a line as a whole, and so need no tab in it.
 const WHOLE_LINE_REDUCERS: [&str; 4] = ["uniq", "cat", "wc", "sort"];
 
-/// A combiner's lines are sorted in this much memory, and through temporary files beyond it.
+/// The memory limit for sorting a combiner's output. Larger output is sorted using temporary files.
 const COMBINED_BYTES: usize = 4 << 20;
 
 /// Writes the complete input of a command, as often as it is called.
@@ -176,8 +176,8 @@ impl CommandProgram {
         })
     }
 
-    /// Reads the first record, and returns a function that writes the lines of all records. `None`
-    /// if there are no records.
+    /// Returns a function that writes all `records` as lines, or `None` if there are no records. To find that out, the
+    /// first record is read immediately.
     fn lines_of(
         &self,
         mut records: Records,
@@ -256,7 +256,7 @@ impl Program for CommandProgram {
         let stderr = run.map_err(|error| describe(command, error, "the lines of a map task"))?;
         record_stderr(command, stderr, summary);
 
-        // A combiner need not write its lines in order.
+        // A combiner need not write its lines in order, so they have been collected in a sorter.
         for mut run in combined.finish(1, |_| Ok(tempfile::spooled_tempfile(COMBINED_BYTES)))? {
             run.rewind()?;
             let mut records = RunReader::new(run);
@@ -275,14 +275,15 @@ impl Program for CommandProgram {
         summary: &mut TaskSummary,
     ) -> Result<(), Failure> {
         self.job.check_variables(summary)?;
-        // As in `madoop`, no reducer is started for an empty partition. Given no input, many
-        // reducers would write a line for a key that does not exist.
+        // As in `madoop` (a Python implementation of Hadoop Streaming), no reducer is started for an empty partition.
+        // Given no input, many reducers would still write a line, for a key that does not exist.
         let Some(mut feed) = self.lines_of(records)? else { return Ok(()) };
         let Some(command) = &self.reduce else { return Ok(feed(out)?) };
         let take = |output: &mut dyn Read| io::copy(output, out).map(drop);
 
         let stderr = if is_last_try {
-            // The input goes through a file, so that it can be replayed to find the failing line.
+            // On the last attempt, save the input in a file. If the command fails again, the input can then be replayed
+            // to find the line that causes the failure.
             let mut input = BufWriter::new(tempfile::NamedTempFile::new()?);
             feed(&mut input)?;
             input.flush()?;
@@ -327,7 +328,8 @@ impl Program for CommandProgram {
     }
 }
 
-/// Watches the first lines of a map process for the mistake of a blank in place of a tab.
+/// Checks the first output lines of a map process for a common mistake: separating key and value with a space instead
+/// of a tab.
 #[derive(Default)]
 struct BlankKeySample {
     lines: u64,

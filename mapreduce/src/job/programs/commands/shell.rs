@@ -1,8 +1,7 @@
 //! Parses a POSIX shell command far enough to find its pipelines and its words.
 //!
-//! The shell still runs the command. The parse only tells which files the command names, which
-//! programs it starts, and where each stage of a pipeline begins and ends. The inside of `$(…)` is
-//! not parsed.
+//! The shell still runs the command. The result of parsing is used only to find out which files the command names,
+//! which programs it starts, and where each stage of a pipeline begins and ends. The inside of `$(…)` is not parsed.
 
 use std::ops::Range;
 

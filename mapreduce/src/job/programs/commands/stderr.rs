@@ -5,8 +5,8 @@ use std::io::{self, BufRead as _, BufReader, Read};
 
 use crate::job::summary::Counters;
 
-/// The prefix of the report `MARK STAGE CODE`, which the shell writes when a monitored pipeline
-/// stage exits (see `verdict.rs`).
+/// The prefix of a line that reports a pipeline stage's exit code. `verdict.rs` rewrites a command so that the shell
+/// writes this prefix, the stage's index and its exit code whenever a stage that feeds a pipe exits.
 pub(super) const STAGE_MARK: &str = "oarlock-stage-ended:";
 
 /// The most bytes that a stage's report has: the mark, two numbers and a line end.
@@ -18,8 +18,8 @@ const COUNTER_PREFIX: &str = "reporter:counter:";
 /// Begins a line with a status for Hadoop's web page. These lines are dropped.
 const STATUS_PREFIX: &str = "reporter:status:";
 
-/// Only this many bytes of a command's messages are kept, from their end. A longer line is read in
-/// pieces of this size.
+/// The maximum size of a command's messages that is kept. If there are more, the oldest bytes are dropped. A line that
+/// is longer than this is read in several pieces.
 const MESSAGE_BYTES_MAX: usize = 8 << 10;
 
 /// Everything that a command has written to standard error.
@@ -39,8 +39,8 @@ impl Stderr {
         let mut stream = BufReader::new(stream);
         let mut line = Vec::new();
         while (&mut stream).take(MESSAGE_BYTES_MAX as u64).read_until(b'\n', &mut line)? > 0 {
-            // A long line is read in pieces, and a piece may end inside a stage's report. So its
-            // last bytes are held back until the next piece arrives.
+            // A long line is read in pieces, and a piece could end in the middle of an exit code report (see
+            // `STAGE_MARK`). Keep the last bytes of such a piece, and process them together with the next one.
             let is_cut = !line.ends_with(b"\n") && line.len() >= MESSAGE_BYTES_MAX;
             let held_back = if is_cut { REPORT_BYTES_MAX } else { 0 };
             let complete = line.len().saturating_sub(held_back);
@@ -54,7 +54,8 @@ impl Stderr {
     }
 
     fn add_line(&mut self, mut line: &str) {
-        // A stage's report follows the stage's last message, which may lack its line end.
+        // An exit code report can start in the middle of a line, if the stage's last message did not end with a line
+        // feed.
         if let Some((message, report)) = line.rsplit_once(STAGE_MARK)
             && let Some(stage_code) = parse_stage_report(report)
         {

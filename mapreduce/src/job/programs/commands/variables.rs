@@ -31,8 +31,9 @@ const MACHINE_VARIABLES: [&str; 16] = [
 ];
 
 impl Streaming {
-    /// The variables of this process that the commands or their scripts in `folder` name, and that
-    /// are not in the job's [`environment`](Self::environment).
+    /// Returns the environment variables that the commands, or the scripts that they use in `folder`, refer to.
+    /// Variables that the job sets itself, in [`environment`](Self::environment), are left out, as are machine-specific
+    /// ones such as `HOME`.
     pub fn used_variables(&self, folder: &Path) -> Vec<Variable> {
         let commands = &self.commands;
         let texts: Vec<_> =
@@ -60,8 +61,8 @@ impl Streaming {
 
     /// Compares the job's variables with those of this process.
     ///
-    /// It is an error if a command expands a variable that the job has set, but that is unset or
-    /// empty here. Other differences may be intended, and only cause a warning.
+    /// It is an error if a command expands a variable that was set where the job started, but is unset or empty in this
+    /// process. Other differences may be intended, and only cause a warning.
     pub(super) fn check_variables(&self, summary: &mut TaskSummary) -> Result<(), Failure> {
         for Variable { name, checksum, is_required } in &self.variables {
             let own = checksum_of(name);

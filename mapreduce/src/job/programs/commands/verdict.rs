@@ -1,9 +1,11 @@
 //! Decides whether a command has failed.
 //!
-//! The shell's exit code is only that of a pipeline's last stage, so `./broken.py | sort` would
-//! succeed with half of its lines. Each earlier stage is therefore wrapped in a subshell that
-//! reports the stage's exit code on standard error. `set -o pipefail` cannot do this job: not every
-//! `/bin/sh` has it, and it cannot tell a crash from a `grep` that found no match.
+//! A shell reports only the exit code of a pipeline's last stage. `./broken.py | sort` would therefore succeed even if
+//! the script crashed halfway through its input. To detect that, each earlier stage is wrapped in a subshell that
+//! reports the stage's exit code on standard error.
+//!
+//! `set -o pipefail` is not an alternative: not every `/bin/sh` supports it, and it cannot tell a crash from a `grep`
+//! that found no match.
 
 use std::path::Path;
 use std::process::ExitStatus;
@@ -11,8 +13,8 @@ use std::process::ExitStatus;
 use super::shell::{Script, Stage};
 use super::stderr::{STAGE_MARK, Stderr};
 
-/// The file descriptor that reports are written to. It is a copy of standard error, which keeps the
-/// reports out of the output when the command says `2>&1`.
+/// The file descriptor to which the wrapped pipeline stages report their exit codes. It is a duplicate of the original
+/// standard error, so the reports do not end up in the output when a command uses `2>&1`.
 const REPORT_FD: u8 = 7;
 
 /// The programs whose exit code 1 only says that no line matched.
@@ -43,7 +45,8 @@ pub(super) struct CommandFailure {
 /// Decides whether a run of one command has failed.
 #[derive(Default)]
 pub(super) struct ExitChecker {
-    /// The stages that write into a pipe. A stage reports under its index in this list.
+    /// The pipeline stages whose exit codes are reported, which are all stages that write into a pipe. A report
+    /// identifies its stage by the index in this list.
     watched: Vec<WatchedStage>,
     /// Whether the command's own exit code is always that of a `grep`.
     ends_with_grep: bool,
@@ -65,7 +68,8 @@ impl ExitChecker {
         let mut insertions = Vec::new();
         for pipeline in &script.pipelines {
             for stage in &pipeline.stages[..pipeline.stages.len() - 1] {
-                // The inner subshell keeps the trap alive when the stage calls `exec`.
+                // Run the stage in a second, inner subshell. Otherwise a stage that calls `exec` would replace the
+                // shell that has the trap, and its exit code would not be reported.
                 let report = format!("echo {STAGE_MARK} {} $? >&{REPORT_FD}", watched.len());
                 insertions.push((stage.span.start, format!(" ( trap '{report}' EXIT; ( ")));
                 insertions.push((stage.span.end, " ) ) ".to_owned()));
@@ -118,12 +122,14 @@ impl ExitChecker {
         Err(CommandFailure { status, messages, hint })
     }
 
-    /// The last monitored stage whose exit code suggests that it lost lines, and that code.
+    /// Returns the last watched stage that seems to have really failed, with its exit code. Harmless non-zero codes,
+    /// such as that of a `grep` without a match, are ignored.
     fn failed_stage(&self, stderr: &Stderr) -> Option<(&WatchedStage, i32)> {
         let is_quiet = stderr.messages.is_empty();
         let is_harmless = |stage: &WatchedStage, code| match code {
             CODE_SIGPIPE => true,
-            // A script that dies of an exception also ends with 1, but it prints a message.
+            // Exit code 1 is harmless if it comes from `grep`, or if there is no message. A script that dies of an
+            // exception also exits with 1, but it prints a message.
             CODE_ONE => is_quiet || GREPS.contains(&stage.program.as_str()),
             CODE_XARGS => is_quiet && stage.program == "xargs",
             _ => false,
@@ -135,8 +141,8 @@ impl ExitChecker {
             codes.iter().filter_map(|&(index, code)| Some((self.watched.get(index)?, code)));
         let suspects: Vec<_> = stages.filter(|&(stage, code)| !is_harmless(stage, code)).collect();
 
-        // Python and Node ignore SIGPIPE. When a later stage such as `head` stops reading, they die
-        // of an exception that names the broken pipe.
+        // Python and Node ignore SIGPIPE. When a later stage such as `head` stops reading, they exit with an exception
+        // that mentions the broken pipe. That is not a failure.
         let names_broken_pipe =
             |line: &&str| line.contains("Broken pipe") || line.contains("EPIPE");
         let broken_pipes = stderr.messages.lines().filter(names_broken_pipe).count();

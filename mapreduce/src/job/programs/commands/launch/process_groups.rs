@@ -1,14 +1,14 @@
 //! Tracks the running commands, so that they end with the job.
 //!
-//! Each command runs in its own process group. Ctrl-C then reaches only the job's program, and
-//! killing the group also ends the processes that a shell has started.
+//! Each command runs in its own process group. Ctrl-C then reaches only this process and not the commands. Killing a
+//! command's group also kills any processes that its shell has started.
 //!
-//! If the job's program is killed by SIGKILL, it cannot end its commands. A watchdog process does
-//! that: it reads the list of running groups from a pipe, and kills them when the pipe closes.
+//! If this process is killed by SIGKILL, it cannot kill its commands. A watchdog process covers that case. It receives
+//! the current list of process groups through a pipe, and kills those groups when the pipe closes.
 //!
-//! A command starts running before its process id is known, and the job's program could be killed
-//! in between. So the watchdog is first told the inode of the pipe that will be the command's
-//! standard error. With that, it can find the command in `/proc`.
+//! A command is already running before its process id can be sent to the watchdog, and this process could be killed in
+//! between. So before a command starts, the watchdog is told the inode of the pipe that will be the command's standard
+//! error. With that inode, it can find the command in `/proc`.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -21,8 +21,9 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// The watchdog's shell script. Each input line has the inode of a starting command's pipe (or a
-/// dash if there is none), followed by the ids of all running groups.
+/// The watchdog's shell script. Each input line replaces the previous one. A line starts with the inode of the standard
+/// error pipe of the command that is being started, or a dash if there is none. The ids of all running process groups
+/// follow.
 const WATCHDOG_SCRIPT: &str = r#"
     pipe=- groups=
     while read -r first rest; do pipe=$first groups=$rest; done
