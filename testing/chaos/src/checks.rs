@@ -15,8 +15,8 @@ const CHECK_BUDGET: Duration = Duration::from_secs(60);
 
 /// What is wrong with a history.
 pub(crate) struct HistoryFindings {
-    /// A message for each error that a correct cluster never returns, and for a history that is not
-    /// known to be linearizable.
+    /// The failures that the check has found. There is one message for each error reply that a correct cluster never
+    /// returns. There is also one if the history is not linearizable, or if the checker could not decide.
     pub(crate) failures: Vec<String>,
     /// Whether the check has run out of time.
     pub(crate) is_undecided: bool,
@@ -49,8 +49,8 @@ pub(crate) fn check_history(
     Ok(HistoryFindings { failures, is_undecided: matches!(verdict, Verdict::Unknown(_)) })
 }
 
-/// Reads back the keys that were written only once. Returns a message if an acknowledged one is
-/// missing.
+/// Reads back the keys that the clients wrote exactly once. Returns a failure message if such a key is missing although
+/// its write was acknowledged.
 pub(crate) fn missing_writes(
     record: &Observations,
     address: SocketAddr,

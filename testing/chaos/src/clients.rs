@@ -161,8 +161,8 @@ impl RespClient {
         match command.query(connection) {
             Ok(answer) => CallResult::Answered(answer),
             Err(error) => {
-                // Another node may be healthier, and this connection may be in the middle of a
-                // reply.
+                // Drop the connection, so that the next call picks a random node. That node may be healthier, and the
+                // old connection may still hold part of a reply.
                 self.connection = None;
                 result_of_error(&error)
             }

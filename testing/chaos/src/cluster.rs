@@ -13,10 +13,12 @@ use oarlock_processes::{Addrs, Program, Serve, Signal};
 use crate::disk::SmallDisk;
 use crate::network::{Links, Network};
 
-/// If a round's directory has this file, its nodes use it as their shared secret.
+/// The name of an optional file in a round's directory. If the file exists, the nodes authenticate each other with the
+/// shared secret in it.
 pub(crate) const SECRET_FILE: &str = "secret";
 
-/// The timeout for each condition that a cluster must reach after the faults have ended.
+/// How long the test waits for the cluster to reach an expected state after a fault has ended. Each wait gets this much
+/// time.
 pub(crate) const RECOVERS_WITHIN: Duration = Duration::from_secs(30);
 /// The nodes' `--replace-after`. The longer cuts and pauses exceed it.
 const REPLACE_AFTER: &str = "3s";
@@ -175,7 +177,8 @@ impl Cluster {
         Ok(failures)
     }
 
-    /// The status of the first group according to a node; null if the node does not answer.
+    /// Asks node `id` for the status of Raft group 1, which holds the cluster's membership. Returns JSON null if the
+    /// node does not answer.
     pub(crate) fn status(&self, id: usize) -> serde_json::Value {
         self.nodes.status(id).unwrap_or_default()
     }

@@ -131,8 +131,8 @@ impl FaultKind {
         match self {
             Self::Sync => find_program("strace").is_some(),
             Self::Full => can_mount(dir),
-            // Proxies cannot inject these faults. Nodes learn a new member's address from the
-            // cluster's configuration, and clients connect directly, so both bypass the proxies.
+            // These faults need network namespaces, because their traffic would bypass the proxies. Nodes connect to a
+            // new member at the address in the cluster's configuration, and clients always connect directly to a node.
             Self::Members | Self::Unplug | Self::Lose | Self::SetBack => {
                 *network == Network::Namespaces
             }

@@ -72,7 +72,8 @@ pub struct Campaign {
     pub kinds: Vec<FaultKind>,
     /// Whether groups are added and removed during the faults.
     pub groups: bool,
-    /// With `groups`: how many replicas each group has, if not one on every node.
+    /// The number of replicas of each Raft group. With `None`, each group has a replica on every node. This applies
+    /// only if `groups` is set.
     pub replicas: Option<u8>,
     /// The kind of network between the nodes.
     pub network: Network,

@@ -1,7 +1,7 @@
 //! The network between the nodes: network namespaces with real links, or proxies.
 //!
-//! In both, each direction of a link fails on its own. Namespaces are more realistic, because they
-//! drop packets, including TCP acknowledgements. Proxies work on every machine.
+//! Both kinds of network can cut one direction of a link and leave the other working. Namespaces are more realistic,
+//! because they drop packets, including TCP acknowledgements. Proxies work on every machine.
 
 mod choose;
 mod links;

@@ -217,8 +217,8 @@ fn start_clients(
         .collect()
 }
 
-/// The faults that this machine can inject into a cluster of `nodes`, and whether the round uses
-/// small disks.
+/// Returns the kinds of fault that this machine can inject into a cluster of `nodes` nodes. Also returns whether the
+/// round puts the nodes' data on small in-memory file systems, which the disk-full fault needs.
 fn possible_kinds(campaign: &Campaign, nodes: usize, rng: &mut Rng) -> (Vec<FaultKind>, bool) {
     let mut kinds = campaign.kinds.clone();
     kinds.retain(|kind| kind.is_possible(&campaign.dir, &campaign.network));
@@ -229,7 +229,8 @@ fn possible_kinds(campaign: &Campaign, nodes: usize, rng: &mut Rng) -> (Vec<Faul
     kinds.retain(|kind| !campaign.groups || replicas >= REPLICAS_MIN || !kind.destroys_data());
     // The small disks have space for the log segments of only one group.
     let small_disks = !campaign.groups && rng.u32(..3) == 0 && kinds.contains(&FaultKind::Full);
-    // A small disk is a mount point, which cannot be renamed for a swap.
+    // The disk-full fault needs small disks. The swap fault cannot use them, because it renames data directories, and a
+    // small disk is a mount point.
     kinds.retain(|&kind| kind != if small_disks { FaultKind::Swap } else { FaultKind::Full });
     (kinds, small_disks)
 }

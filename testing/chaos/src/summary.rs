@@ -23,7 +23,8 @@ pub struct Summary {
     pub undecided: u64,
     /// How long it all took.
     pub took: Duration,
-    /// How many keys were written only once and acknowledged. All of them were read back.
+    /// The number of keys that clients wrote exactly once, with an acknowledgement. The checks have read each of these
+    /// keys back.
     pub single_writes: u64,
     faults: BTreeMap<FaultKind, u64>,
     counts: CallCounts,

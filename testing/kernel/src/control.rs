@@ -28,7 +28,8 @@ pub fn run<T: Send>(seed: u64, main: impl FnOnce() -> T + Send) -> T {
         }
     }
 
-    // Use a new thread, so that its random keys for hash maps are drawn from the seed.
+    // Run the simulation on a new thread. Rust draws the random keys of `HashMap` once per thread, and a new thread
+    // draws them from the seeded generator.
     let result = thread::scope(|scope| {
         let simulate = || {
             c_library::enter(first_thread_of_new_kernel(seed));
@@ -82,8 +83,8 @@ pub fn cut(one: Host, other: Host) {
     cut_one_way(other, one);
 }
 
-/// Drops the packets that `from` sends to `to`. Those include its acknowledgements, so the data in the other direction
-/// also stops after its first few packets.
+/// Drops the packets that `from` sends to `to`, including TCP acknowledgements. Data from `to` to `from` is therefore
+/// never acknowledged, and also stops after its first few packets.
 pub fn cut_one_way(from: Host, to: Host) {
     call().kernel().network.links.link(from, to).is_cut = true;
 }
@@ -145,8 +146,8 @@ impl Host {
         result
     }
 
-    /// Ends all threads of the host, and closes their sockets and files, as `kill -9` does. Its next threads
-    /// belong to a new process.
+    /// Ends all threads of the host, and closes their sockets and files, as `kill -9` does. Threads that are started on
+    /// the host afterwards appear to belong to a new process.
     pub fn kill(self) {
         let call = call();
         assert_ne!(call.host, self, "a thread cannot kill its own host");
@@ -174,7 +175,8 @@ impl Host {
         self.kill();
     }
 
-    /// Stops the host's threads as `SIGSTOP` does, or lets them go on. Its TCP still accepts and acknowledges.
+    /// Suspends the host's threads as `SIGSTOP` does, or resumes them. While the host is paused, its TCP stack still
+    /// accepts connections and acknowledges data.
     pub fn set_paused(self, is_paused: bool) {
         let call = call();
         let paused = &mut call.kernel().scheduler.paused;
@@ -201,7 +203,9 @@ impl Host {
         call().kernel().wall_errors.insert(self, millis);
     }
 
-    /// Sets the memory size that the host's future threads see, and the virtual time that one step of a script takes.
+    /// Sets the amount of memory that the host appears to have, and the speed of its CPU. Both apply to threads that
+    /// are started afterwards. `step_time` is the virtual time of one step, which is the unit in which the work of Lua
+    /// scripts is counted.
     ///
     /// The defaults are 8 GiB and 20 ns. Host 0 is the real machine, on which a script takes no virtual time. A child
     /// process sees the real machine's hardware on every host.
@@ -225,8 +229,8 @@ impl Host {
         let mut kernel = call.kernel();
         let mut disk = kernel.disk(self).clone();
         change(&mut disk);
-        // Clone again so that all of the disk's strings are in shared memory. `change` may have moved in one that was
-        // allocated without the kernel's lock.
+        // Store a second clone, so that all strings in the disk are allocated in shared memory. Only allocations under
+        // the kernel's lock go there, and `change` may have stored a string that was allocated earlier.
         *kernel.disk(self) = disk.clone();
     }
 }

@@ -8,7 +8,8 @@ use crate::processes::ProcessId;
 use crate::scheduler::ObjectId;
 use crate::tcp::{Errno, Network};
 
-/// Simulated descriptors begin here, far above the real ones. They are never reused.
+/// The first descriptor number for simulated objects. It is far above the numbers of real descriptors, so the two
+/// cannot collide. Simulated numbers are never reused.
 const FIRST: c_int = 1 << 30;
 
 pub(crate) fn is_simulated(descriptor: c_int) -> bool {
@@ -22,7 +23,8 @@ pub(crate) struct Watch {
     pub(crate) token: u64,
 }
 
-/// The host and the process that have opened a descriptor. It is closed when that host is killed or that process exits.
+/// The host and the process that have opened a descriptor. The descriptor is closed when that host is killed or that
+/// process exits.
 #[derive(Clone, Copy)]
 pub(crate) struct Owner {
     pub(crate) host: Host,
@@ -41,7 +43,8 @@ struct Object {
     descriptors: usize,
     /// The `epoll` instances that watch it.
     watches: Vec<(ObjectId, Watch)>,
-    /// Whether it is an `eventfd` that was written to since `epoll` last reported it. So those are edge-triggered.
+    /// For an `eventfd`: whether it has been written to since `epoll` last reported it. `epoll` reports an `eventfd`
+    /// only while this is set, so it is always edge-triggered.
     is_signalled: bool,
 }
 
@@ -128,7 +131,8 @@ impl Descriptors {
         flags & (wanted | libc::EPOLLERR | libc::EPOLLHUP)
     }
 
-    /// Puts `object` on the ready list of each `epoll` instance for which it is ready, and calls `wake` with those.
+    /// Adds `object` to the ready list of each `epoll` instance that watches it for an event that is now pending. Calls
+    /// `wake` for each of those instances.
     pub(crate) fn announce(
         &mut self,
         object: ObjectId,

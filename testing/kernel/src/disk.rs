@@ -17,7 +17,8 @@ pub(crate) const BLOCK_BYTES: u64 = 4096;
 pub struct Disk {
     /// How long a sync takes.
     pub sync_time: Range<Duration>,
-    /// A substring of a path, and the extra delay of each write and sync of a matching file.
+    /// Makes some files slow. If a file's path contains the string, each write and sync of that file takes the given
+    /// additional time.
     pub slow_files: Option<(String, Duration)>,
     /// Whether each sync fails with `EIO`.
     pub fails_syncs: bool,
@@ -43,7 +44,8 @@ impl Default for Disk {
 }
 
 impl Disk {
-    /// Takes the room for a file that grows from `old_len` to `new_len`. Returns whether there is enough.
+    /// Reserves disk space for a file that grows from `old_len` to `new_len`. Returns `false` if there is not enough
+    /// space.
     pub(crate) fn grow(&mut self, old_len: u64, new_len: u64) -> bool {
         let bytes = whole_blocks(new_len).saturating_sub(whole_blocks(old_len));
         let Some(left) = self.free_bytes.checked_sub(bytes) else { return false };

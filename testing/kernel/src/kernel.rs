@@ -1,4 +1,4 @@
-//! [`Kernel`]: the state of one run, and the steps that involve several of its parts.
+//! [`Kernel`]: the whole state of one simulation, and the operations that involve several of its components.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::c_int;
@@ -23,7 +23,8 @@ pub(crate) const WALL_START: Duration = Duration::from_secs(1_800_000_000);
 
 const DEFAULT_MEMORY_BYTES: u64 = 8 << 30;
 
-/// The time per step for which the cost of scripts is calibrated.
+/// The default virtual time of one step, the unit in which the work of Lua scripts is counted. The step costs are
+/// calibrated so that a step takes about this long on real hardware.
 const DEFAULT_STEP_TIME: Duration = Duration::from_nanos(20);
 
 /// An id that no process of this run, or of an earlier one, has had.
@@ -39,7 +40,8 @@ pub(crate) struct Kernel {
     pub(crate) files: OpenFiles,
     pub(crate) disks: BTreeMap<Host, Disk>,
     pub(crate) processes: Processes,
-    /// For each host other than host 0, the process that its threads in the first real process appear to be in.
+    /// The imaginary process of each host except host 0. Threads of different hosts can share the test's real process,
+    /// but each host's threads get their own `ProcessLocal` values, memory size and CPU speed.
     host_processes: BTreeMap<Host, SimulatedProcess>,
     /// By how many milliseconds each wrong wall clock is ahead.
     pub(crate) wall_errors: BTreeMap<Host, i64>,
@@ -79,7 +81,8 @@ impl Kernel {
         self.disks.entry(host).or_default()
     }
 
-    /// The process on `host`. That of host 0 is the real one, so it has no entry.
+    /// Returns the imaginary process of `host`, and creates it on first use. Returns `None` for host 0, whose threads
+    /// see the real process.
     pub(crate) fn host_process(&mut self, host: Host) -> Option<&mut SimulatedProcess> {
         let new = || SimulatedProcess {
             id: new_process_id(),

@@ -14,10 +14,10 @@
 //! - **Child processes** are real, and their threads take turns with all others if they preload the library of
 //!   `oarlock-kernel-preload`. They can be stopped, signalled and killed, and can use pipes.
 //!
-//! Threads on different hosts can share a real process, and so its static variables, except for those that are a
-//! `ProcessLocal` of `oarlock-sync`. On those threads, scripts take virtual time in proportion to their steps. All other
-//! computation takes almost none.
-//! A seed gives the same run in each new process.
+//! Threads on different hosts can run in the same real process, and then share its static variables. The exception is a
+//! `ProcessLocal` of `oarlock-sync`, which has a separate value for each host. On those threads, a Lua script takes
+//! virtual time in proportion to the work that it does, counted in steps. All other computation takes almost no virtual
+//! time. A seed gives the same run in each new process.
 //!
 //! ```
 //! use std::io::{Read, Write};
@@ -43,7 +43,7 @@
 //! # std::io::Result::Ok(())
 //! ```
 //!
-//! The one simulated thread that is running, and its process, are said to have the *turn*.
+//! Only one simulated thread runs at a time. That thread and its process are said to have the *turn*.
 //!
 //! The modules, from the top down:
 //!

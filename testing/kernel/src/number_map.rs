@@ -9,8 +9,8 @@ use std::ops::{Deref, DerefMut};
 pub(crate) struct NumberMap<K, V>(HashMap<K, V, BuildHasherDefault<NumberHasher>>);
 
 impl<K, V> Default for NumberMap<K, V> {
-    /// Always allocates. A map without capacity points to a static variable, whose address differs in the other
-    /// processes of a run.
+    /// Creates a map that has already allocated its table. A `HashMap` without capacity points to a static variable
+    /// instead, and that pointer would be invalid in the other processes that share the kernel's state.
     fn default() -> Self {
         Self(HashMap::with_capacity_and_hasher(1, BuildHasherDefault::new()))
     }

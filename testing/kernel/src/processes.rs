@@ -1,8 +1,8 @@
 //! [`Processes`]: the real processes that take part in a run.
 //!
-//! The first is the process that has called [`run`](crate::run). The others are its descendants that were started with
-//! the kernel preloaded. Each has its own memory and its own real descriptors, so the kernel's tables identify a futex,
-//! a thread-local variable or an open file together with its process.
+//! The first process is the one that has called [`run`](crate::run). The others are its descendants that were started
+//! with the kernel preloaded. Each has its own memory and its own real descriptors, so the kernel's tables identify a
+//! futex, a thread-local variable or an open file together with its process.
 
 use libc::pid_t;
 

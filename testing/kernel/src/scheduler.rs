@@ -82,7 +82,8 @@ pub(crate) struct Scheduler {
     by_locals: BTreeMap<(ProcessId, usize), ThreadId>,
     runnable: Vec<ThreadId>,
     waiting: NumberMap<Signal, Vec<ThreadId>>,
-    /// Most waits end before their deadline. Their timers stay here until they reach the top, and are then skipped.
+    /// The pending timers, earliest first. Most waits end before their deadline, and their timers are not removed at
+    /// that point. Such a timer stays in the heap until it reaches the top, and is then skipped.
     timers: BinaryHeap<Reverse<(TimerKey, Timer)>>,
     last_number: u64,
 }
@@ -130,7 +131,7 @@ impl Scheduler {
         self.threads[id].is_some()
     }
 
-    /// Adds a thread. Like the running thread, it is in neither the run queue nor a wait list.
+    /// Adds a thread that is neither runnable nor waiting. It gets no turn until the caller makes it runnable.
     pub(crate) fn add_thread(
         &mut self,
         host: Host,

@@ -1,11 +1,11 @@
 //! TCP between hosts, as a program on Linux sees it.
 //!
-//! A socket queues what it sends, and a timer moves that to the other socket after the network's latency.
-//! Bytes are acknowledged at the moment of their arrival. While the link is cut, the timer is set again at
-//! doubling intervals, as a retransmission is. A reset is sent only once.
+//! A socket queues the bytes that it sends, and a timer moves them to the peer's socket after the network's latency.
+//! Bytes are acknowledged at the moment of their arrival. While the link is cut, the timer is set again at doubling
+//! intervals, like TCP's retransmission timer. A reset (RST) is sent only once, and is never retransmitted.
 //!
-//! On a link with limited bandwidth, each socket has one segment at a time in the link's queue. So the sockets take
-//! turns, and a short message waits for one segment of each other socket.
+//! On a link with limited bandwidth, each socket has at most one segment in the link's queue at a time. The sockets
+//! therefore share the link round-robin, and a short message waits for at most one segment of each other socket.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ffi::c_int;
@@ -24,7 +24,7 @@ use crate::scheduler::{ObjectId, Scheduler, Timer};
 /// The value of `errno` after a call that failed.
 pub(crate) type Errno = c_int;
 
-/// The capacity of each socket's buffer for receiving, and by default also of that for sending.
+/// The size of each socket's receive buffer. It is also the default size of the send buffer.
 const BUFFER_BYTES: usize = 128 << 10;
 /// The most bytes that a socket queues on a link with limited bandwidth.
 const SEGMENT_BYTES: usize = 16 << 10;
@@ -86,7 +86,7 @@ struct Sending {
     bytes: VecDeque<u8>,
     /// How many of those have arrived, although their acknowledgement was lost.
     arrived_bytes: usize,
-    /// How many of the following bytes are in the queue of a link with limited bandwidth.
+    /// How many of the bytes that have not arrived yet are waiting in the queue of a link with limited bandwidth.
     queued_bytes: usize,
     is_shut: bool,
     is_end_acknowledged: bool,
@@ -108,7 +108,8 @@ pub(crate) struct Socket {
     received: VecDeque<u8>,
     /// Whether no more bytes will be received.
     is_at_end: bool,
-    /// Whether its last descriptor is closed. It stays until its bytes are sent.
+    /// Whether the program has closed the socket's last descriptor. The socket still exists until its remaining bytes
+    /// have been sent.
     is_closed: bool,
     /// How many keep-alive probes in a row were not answered; `None` if no timer for probes is set.
     lost_probes: Option<u32>,
@@ -133,7 +134,8 @@ impl Socket {
         self.state != State::Broken && !self.is_closed
     }
 
-    /// What `TIOCOUTQ` gives. It counts the end of the stream as one byte.
+    /// The number of bytes that the peer has not acknowledged, as the `TIOCOUTQ` ioctl reports it. An unacknowledged
+    /// FIN counts as one byte.
     pub(crate) fn unacknowledged_bytes(&self) -> usize {
         self.sending.bytes.len() + usize::from(self.has_end_to_send())
     }
@@ -167,7 +169,8 @@ pub(crate) struct Network {
     pub(crate) latency: Range<Duration>,
     /// The capacity for sending that new sockets get.
     pub(crate) send_buffer_bytes: usize,
-    /// The sockets whose readiness may have changed, until the kernel has woken their waiters.
+    /// The sockets whose readiness may have changed. The kernel takes each socket from this queue, and wakes the
+    /// threads that wait for it.
     pub(crate) changed: VecDeque<ObjectId>,
     pub(crate) links: Links,
     /// Whether all new sockets are on host 0.
@@ -192,7 +195,8 @@ impl Default for Network {
     }
 }
 
-/// The calls of a program. None of them waits: where a program would, they fail with `EAGAIN`.
+/// The socket operations that a program calls. None of them blocks: if an operation cannot proceed yet, it fails with
+/// `EAGAIN`.
 impl Network {
     pub(crate) fn get(&self, id: ObjectId) -> Option<&Socket> {
         self.sockets.get(&id)
@@ -308,7 +312,8 @@ impl Network {
         Ok(count)
     }
 
-    /// Gives `copy` at most `len` bytes, in pieces. As in Linux, bytes that came before a reset can still be read.
+    /// Reads at most `len` received bytes, and passes them to `copy` in one or more slices. As in Linux, bytes that
+    /// arrived before a reset can still be read.
     pub(crate) fn receive(
         &mut self,
         id: ObjectId,
@@ -506,7 +511,8 @@ impl Network {
         self.changed.extend([id, listener]);
     }
 
-    /// Delivers what has passed the link. If the link's bandwidth is limited, queues the next segment on it.
+    /// Delivers the bytes of socket `id` that have finished crossing the link. If the link's bandwidth is limited, also
+    /// queues the socket's next segment on the link.
     fn send_over_link(&mut self, id: ObjectId, remote: ObjectId, scheduler: &mut Scheduler) {
         let (own, other) = self.hosts(id);
         let queued_bytes = std::mem::take(&mut self.socket(id).sending.queued_bytes);
@@ -525,7 +531,8 @@ impl Network {
         }
     }
 
-    /// How many more bytes the socket can receive; `None` if it answers bytes with a reset.
+    /// The free space in the receive buffer of socket `id`. Returns `None` if the socket no longer accepts data, so
+    /// that sending to it causes a reset.
     fn room_at(&self, id: ObjectId) -> Option<usize> {
         let socket = self.sockets.get(&id).filter(|socket| socket.is_receiving())?;
         Some(BUFFER_BYTES.saturating_sub(socket.received.len()))
@@ -537,7 +544,8 @@ impl Network {
         let is_remote_broken = self.get(remote).is_none_or(|other| other.state == State::Broken);
         let room = match self.room_at(remote) {
             Some(room) => room,
-            // A socket that was closed gracefully still acknowledges the end of the stream.
+            // The peer has closed its socket gracefully. It still acknowledges a FIN, as long as no data precedes the
+            // FIN.
             None if !has_bytes && self.sockets[&id].is_at_end => {
                 self.socket(id).sending.is_end_acknowledged = true;
                 return;
@@ -556,7 +564,8 @@ impl Network {
         self.changed.push_back(id);
     }
 
-    /// Copies at most `count_max` more bytes to the other socket, and the end of the stream if that is next.
+    /// Copies at most `count_max` more bytes from socket `id` to its peer `remote`. Also delivers the FIN if no bytes
+    /// remain before it.
     fn let_arrive(&mut self, id: ObjectId, remote: ObjectId, count_max: usize) {
         let [Some(Socket { sending, .. }), Some(other)] =
             self.sockets.get_disjoint_mut([&id, &remote])

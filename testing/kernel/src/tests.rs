@@ -311,7 +311,8 @@ fn a_link_that_is_cut_one_way_delivers_the_first_bytes_of_the_other_direction_on
         heal(SERVER, Host::default());
         sleep(5 * SECOND);
 
-        // The second byte waits for the retransmission of the first, 3 s after the cut.
+        // Byte `b` arrives at second 4, because it must wait for the retransmission of earlier data, which happens 3 s
+        // after the cut.
         assert_eq!(arrivals.try_iter().collect::<Vec<_>>(), [(b'a', 1), (b'b', 4)]);
     });
 }

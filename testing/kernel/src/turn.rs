@@ -1,8 +1,8 @@
 //! Passes the *turn* (the right to run) from thread to thread, so that exactly one simulated thread runs at a time.
 //!
-//! During a [`Call`], a thread's identity is removed from its thread-local variable, so it looks like a real thread.
-//! The kernel's own calls of the C library therefore reach the real functions. That includes the wait for the next
-//! turn.
+//! A thread is recognised as simulated by the identity in one of its thread-local variables. During a [`Call`], which
+//! is a simulated system call, that identity is removed, so the thread looks like a real one. When the kernel's own
+//! code calls the C library, it therefore reaches the real functions. That includes the wait for the next turn.
 
 use std::cell::Cell;
 use std::ops::{Deref, DerefMut, Range};
@@ -16,13 +16,15 @@ use crate::kernel::Kernel;
 use crate::processes::ProcessId;
 use crate::scheduler::{Signal, Thread, ThreadId};
 
-/// A thread is preempted at one in this many of the calls that let another thread run.
+/// Some simulated system calls are points at which the calling thread can be preempted. On average, it is preempted at
+/// one in this many of those calls.
 const PREEMPTION_RARITY: u64 = 16;
 
 /// For how long a thread of an overloaded host is preempted.
 const STALL: Range<Duration> = Duration::ZERO..Duration::from_millis(20);
 
-/// A thread of a run. The kernel is never freed, because the threads that are left at the end refer to it.
+/// Identifies a simulated thread, and the kernel that it belongs to. The kernel is never freed, because threads that
+/// remain at the end of a run still refer to it.
 #[derive(Clone, Copy)]
 pub(crate) struct Identity {
     pub(crate) kernel: &'static Mutex<Kernel>,
@@ -33,12 +35,14 @@ pub(crate) struct Identity {
 }
 
 thread_local! {
-    // It has no destructor, and so can be read while the thread ends.
+    // The identity of the current thread, if it is simulated. The variable has no destructor, so it can still be read
+    // while the thread exits.
     static IDENTITY: Cell<Option<Identity>> = const { Cell::new(None) };
 }
 
 impl Identity {
-    /// Makes the current thread, which must have the turn, this simulated one.
+    /// Gives the current thread this identity, so that its calls of the C library are simulated. The thread must have
+    /// the turn.
     pub(crate) fn assume(self) {
         IDENTITY.set(Some(self));
     }
@@ -65,8 +69,8 @@ impl Identity {
         LockedKernel::of(self.kernel)
     }
 
-    /// Waits until the running thread belongs to this thread's process, and returns its context. Meanwhile other
-    /// processes have the turn.
+    /// Blocks while other processes have the turn. Returns once the scheduler has chosen a thread of this process, with
+    /// the context (the saved registers) of that thread.
     pub(crate) fn next_context_of_process(self, mut kernel: LockedKernel) -> Context {
         loop {
             let &Thread { process, context, .. } = kernel.scheduler.running_thread();
@@ -84,14 +88,15 @@ impl Identity {
     }
 }
 
-/// Access to the kernel's state. What the thread allocates meanwhile is visible to the other processes of the run.
+/// A guard for the lock on the kernel's state. While it exists, the thread allocates from shared memory, so that the
+/// other processes of the run can see what it stores in the kernel.
 pub(crate) struct LockedKernel {
     kernel: MutexGuard<'static, Kernel>,
     _sharing: Sharing,
 }
 
 impl LockedKernel {
-    /// The caller has the turn, so it never has to wait for the lock.
+    /// Locks the kernel. This never blocks, because the caller is the only thread that is running.
     pub(crate) fn of(kernel: &'static Mutex<Kernel>) -> Self {
         let kernel = match kernel.try_lock() {
             Ok(kernel) => kernel,
@@ -141,7 +146,8 @@ impl Call {
         self.kernel().scheduler.now.checked_add(timeout?)
     }
 
-    /// Lets other threads run until `signal` is given or `deadline` has come. Returns whether it was the signal.
+    /// Lets other threads run until `signal` is raised or `deadline` is reached. Returns `true` for the signal, and
+    /// `false` for a timeout.
     pub(crate) fn wait(&self, signal: Signal, deadline: Option<Duration>) -> bool {
         let thread = self.identity.thread;
         self.kernel().scheduler.begin_wait(thread, signal, deadline);

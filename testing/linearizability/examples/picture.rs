@@ -17,7 +17,8 @@ fn main() {
     let (mut history, mut states) = (History::default(), [String::new(), String::new()]);
     let mut free_at = [0; CLIENTS];
     for number in 0..CALLS * CLIENTS as u64 {
-        // Each call is executed in the order of its number, and lasts a while around that.
+        // The calls take effect in the order of their numbers. Each one begins a random time before it takes effect,
+        // and returns a random time afterwards.
         let client = number as usize % CLIENTS;
         let moment = 100 * (number + 1);
         let called = (moment - rng.u64(1..350).min(moment)).max(free_at[client]);

@@ -25,7 +25,8 @@ pub fn check(history: &History, budget: Duration) -> Verdict {
     let mut open: VecDeque<(usize, Option<Search<'_>>)> =
         keys.into_iter().map(|key| (key, None)).collect();
 
-    // How many keys have not had their turn in the current pass over `open`.
+    // The number of keys that have not been searched yet in the current pass over `open`. The remaining time is divided
+    // by this number.
     let mut shares = open.len();
     while let Some((key, search)) = open.pop_front() {
         let now = Instant::now();

@@ -1,9 +1,9 @@
 //! Finds the operation to blame for a key that is not linearizable.
 //!
-//! Any prefix of a history, up to some moment, is also a history. It holds the operations that were called by then, and
-//! those that had not returned may or may not have taken effect. If a prefix is not linearizable, no longer prefix is.
-//! So a binary search finds the first return that breaks linearizability. That is always the return of a get, because a
-//! write that returns last can always be ordered last.
+//! A history that is cut off at some moment is also a history, called a *prefix*. It holds the operations that were
+//! called by then. Those that had not returned yet may or may not have taken effect. If a prefix is not linearizable,
+//! no longer prefix is. So a binary search over the prefixes finds the first operation whose return breaks
+//! linearizability. That operation is always a get, because a write that returns last can always be ordered last.
 
 use std::collections::HashSet;
 use std::time::Instant;
@@ -14,8 +14,8 @@ use crate::problem::Problem;
 use crate::search::Search;
 use crate::verdict::Violation;
 
-/// Finds the get to blame for `key`, which is not linearizable. If `deadline` passes first, a later
-/// get is blamed.
+/// Finds the first get whose result makes the history of `key` non-linearizable. If `deadline` passes before the binary
+/// search ends, the result may name a later get instead.
 pub(crate) fn explain(history: &History, key: usize, deadline: Instant) -> Violation {
     let calls = calls(history, key);
     let is_get =
@@ -24,8 +24,8 @@ pub(crate) fn explain(history: &History, key: usize, deadline: Instant) -> Viola
         calls.iter().filter(is_get).filter(|call| call.returned.is_some()).copied().collect();
     gets.sort_by_key(|call| call.returned);
 
-    // The history is linearizable until `gets[legal]` returns, and is not once `gets[illegal - 1]`
-    // has returned.
+    // The loop invariant of the binary search: the history is linearizable up to just before `gets[legal]` returns, and
+    // is not linearizable once `gets[illegal - 1]` has returned.
     let mut legal = 0;
     let mut illegal = gets.len();
     let mut order = None;

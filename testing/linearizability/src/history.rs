@@ -50,7 +50,8 @@ pub struct History {
 #[derive(Clone, Debug)]
 struct Key {
     name: String,
-    /// Each get of this key returned a prefix of one of these texts.
+    /// The values that gets of this key have returned, without duplication. Each returned value is stored as a prefix
+    /// of one of these strings.
     texts: Vec<String>,
     entries: Vec<usize>,
 }
@@ -68,7 +69,7 @@ pub(crate) struct Entry {
 /// The stored form of an [`Action`].
 #[derive(Clone, Debug)]
 pub(crate) enum Effect {
-    /// Returned the first `len` bytes of the key's text with the number `text`.
+    /// A get. The value that it returned is the first `len` bytes of the key's `texts[text]`.
     Get {
         text: usize,
         len: usize,

@@ -1,12 +1,13 @@
-//! The operations of one key as the search sees them: their times, and classes of equal writes.
+//! The operations of one key, in the form that the search uses. Writes of the same kind and with the same text are
+//! interchangeable, and form one *class*.
 
 use std::time::Duration;
 
 use crate::history::History;
 use crate::prefixes::State;
 
-/// An operation that the search must place. Gets that never returned are left out, because they
-/// neither change nor constrain the state.
+/// An operation that the search must place in the linear order. Gets that never returned are left out, because they
+/// neither change nor constrain the key's value.
 #[derive(Clone, Copy)]
 pub(crate) struct Invocation {
     /// The operation's index in the history.
@@ -18,8 +19,8 @@ pub(crate) struct Invocation {
 /// The effect of an operation on the state.
 #[derive(Clone, Copy)]
 pub(crate) enum Step {
-    /// Requires the state to be `state`. `slot` is the get's position when all gets are sorted by
-    /// the rank of their values.
+    /// A get, which can take effect only when the key's value is `state`. `slot` is the index of this get when all gets
+    /// are sorted lexicographically by the values that they returned.
     Get {
         state: State,
         slot: usize,
@@ -34,11 +35,11 @@ pub(crate) struct WriteClass<'a> {
     pub(crate) is_put: bool,
     pub(crate) text: &'a [u8],
     pub(crate) count: usize,
-    /// Whether such a write can be part of a value that a get returned. If not, no get can take
-    /// effect between this write and the next put.
+    /// Whether a write of this class can be part of a value that some get returned. If not, the write is *invisible*,
+    /// and no get can take effect between it and the next put.
     pub(crate) visible: bool,
-    /// For a class with a single append: the state in which that append must have taken effect, if
-    /// a returned value allows no other.
+    /// The value that the key must have had just before this append took effect. It is set only if the class consists
+    /// of a single append, and the result of some get leaves no other possibility.
     pub(crate) only_in: Option<State>,
 }
 

@@ -35,10 +35,10 @@
 //!
 //! # How it works
 //!
-//! A history is linearizable if the operations of each key are, so each key is searched alone. The
-//! search is Wing and Gong's ("Testing and verifying concurrent objects", 1993) with Lowe's cache
-//! ("Testing for linearizability", 2017): try an operation that may be next, remember the set of
-//! completed operations with the resulting state, and never visit that pair twice.
+//! A history is linearizable if the operations of each key are, so each key is searched separately. The algorithm is
+//! Wing and Gong's ("Testing and verifying concurrent objects", 1993), with Lowe's cache ("Testing for
+//! linearizability", 2017). It builds a linear order by backtracking, and tries each operation that may come next. The
+//! cache records each combination of ordered operations and resulting value, so that no combination is explored twice.
 //!
 //! Pruning rules keep the search from trying every order of concurrent appends. They follow from
 //! the values that gets returned, and each file argues why its rules are sound:

@@ -1,11 +1,12 @@
-//! The states of one key that its gets can tell apart: the prefixes of the values that they
-//! returned.
+//! Represents the values (*states*) of one key during the search. Only a prefix of a value that some get returned needs
+//! a state of its own.
 //!
-//! If a state is not a prefix of any returned value, appends cannot make it one; only a put can.
-//! All such states behave alike, and are merged into [`State::UNOBSERVED`].
+//! If the key's value is not a prefix of any returned value, no sequence of appends can turn it into one. No get can
+//! then take effect until a put replaces the value. All such values behave alike, and are represented by the single
+//! state [`State::UNOBSERVED`].
 //!
-//! The returned values are stored as *roots*: the values that are not a prefix of another, in
-//! lexicographic order. The roots that share a prefix are therefore adjacent.
+//! Only the *roots* are stored. A root is a returned value that is not a prefix of another returned value. The roots
+//! are sorted lexicographically, so those that share a prefix are adjacent.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -20,7 +21,8 @@ impl State {
     pub(crate) const UNOBSERVED: Self = Self(u32::MAX);
 }
 
-/// The prefix of length `len` that exactly the roots in `first..end` have.
+/// Identifies a prefix of the returned values. It is `len` bytes long, and the roots with the indexes `first..end` are
+/// exactly those that begin with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Prefix {
     first: usize,
@@ -107,8 +109,8 @@ impl<'a> Prefixes<'a> {
         self.number(Prefix { first, end: first + kept, len: len + piece.len() })
     }
 
-    /// A key that sorts states lexicographically, so that the extensions of a state directly follow
-    /// it. `state` must not be [`State::UNOBSERVED`].
+    /// Returns a sort key that orders states lexicographically. In that order, a state is directly followed by all
+    /// states that begin with it. `state` must not be [`State::UNOBSERVED`].
     pub(crate) fn rank(&self, state: State) -> (usize, usize) {
         let Prefix { first, len, .. } = self.places[state.0 as usize];
         (first, len)

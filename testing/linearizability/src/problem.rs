@@ -18,7 +18,8 @@ pub(crate) struct Problem<'a> {
     /// In the order of time.
     pub(crate) events: Vec<Event>,
     pub(crate) texts: Prefixes<'a>,
-    /// The ranks of the values that the gets returned, sorted. A get's slot is its index here.
+    /// The sort keys (see `Prefixes::rank`) of the values that the gets returned, in ascending order. The index of a
+    /// get's value in this list is called the get's *slot*.
     pub(crate) ranks: Vec<(usize, usize)>,
     pub(crate) sources: Sources,
     /// Whether a get returned a value that no sequence of this key's writes produces.
@@ -35,8 +36,8 @@ impl<'a> Problem<'a> {
         let (mut texts, root_and_len) = texts(history, key, &calls);
         let (mut classes, class_of) = classes(history, &calls);
         let has_unwritten_value = !segmentation::analyse(&mut texts, &root_and_len, &mut classes);
-        // A write that never returned and that no get can have seen is left out: it need not have
-        // happened.
+        // Leave out a write that never returned and whose text no get can have seen. The history is explained just as
+        // well if that write never took effect.
         let is_left_out = |call: usize| {
             class_of[call].is_some_and(|class: usize| {
                 calls[call].returned.is_none()
@@ -78,8 +79,8 @@ impl<'a> Problem<'a> {
     }
 }
 
-/// The values that the gets among `calls` returned, and for each get the root and the length of its
-/// value.
+/// Collects the values that the gets among `calls` returned. The second result has one element per call. For a get, it
+/// identifies the returned value by the index of a root (a stored value that begins with it) and by its length.
 fn texts<'a>(
     history: &'a History,
     key: usize,
@@ -109,7 +110,8 @@ fn texts<'a>(
     (texts, located)
 }
 
-/// The classes of the writes among `calls`, and for each call the number of its class.
+/// Groups the writes among `calls` into classes of equal writes. Returns the classes, and the index of each call's
+/// class.
 fn classes<'a>(
     history: &'a History,
     calls: &[Invocation],
@@ -136,8 +138,8 @@ fn classes<'a>(
     (classes, class_of)
 }
 
-/// The calls and returns of all operations that are not left out, in the order of time, and each
-/// operation's positions in that order.
+/// Sorts the call and return events of the operations by time, skipping the operations that are left out of the search.
+/// Returns the events, and the positions of each operation's two events in that list.
 fn sort_events(
     calls: &[Invocation],
     is_left_out: impl Fn(usize) -> bool,

@@ -1,9 +1,9 @@
 //! The search for a linearization of the operations of one key.
 //!
-//! A *configuration* is the set of operations that are placed, with the resulting state. An
-//! operation may be next if it was called before every unplaced operation returned. The depth-first
-//! search succeeds when all operations that returned are placed, and backtracks when none can be
-//! next.
+//! The search builds a linear order by *placing* one operation after another. A *configuration* is the set of
+//! operations placed so far, together with the key's resulting value (the *state*). An operation may be placed next if
+//! it was called before every unplaced operation returned. The depth-first search succeeds when all operations that
+//! returned are placed, and backtracks when no operation can be next.
 //!
 //! Six rules prune it:
 //! 1. An operation that may be next and changes nothing is placed at once, without alternatives.
@@ -43,15 +43,16 @@ pub(crate) struct Search<'a> {
     next: Vec<usize>,
     prev: Vec<usize>,
     state: State,
-    /// The set of placed operations, as the XOR of their marks. With 128 bits, a collision is
-    /// negligible.
+    /// Identifies the set of placed operations, as the XOR of their hashes (see `mark`). With 128 bits, the chance of a
+    /// collision is negligible.
     done: u128,
     /// How many operations that returned are still unplaced.
     left: usize,
-    /// The unplaced gets, by slot. `bound` holds those among them that are bound (rule 5).
+    /// The gets that are not placed yet, indexed by their position in the order of their returned values. `bound` holds
+    /// those among them that are bound, as rule 5 at the top of this file defines it.
     gets: FenwickTree,
     bound: FenwickTree,
-    /// For each get, how many unplaced puts its value may begin with.
+    /// For each get, the number of unplaced puts that could have written the beginning of the get's value.
     sources: Vec<usize>,
     taken: Vec<Taken>,
     choices: Vec<Choice>,
@@ -75,12 +76,13 @@ struct Choice {
     tried: usize,
 }
 
-/// A write that may be next. Candidates are tried in the order of their fields.
+/// A write that may be placed next. Candidates are sorted by their fields, in the order of declaration, and tried in
+/// that order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     priority: u8,
     return_at: usize,
-    /// Only one write of each group is tried (rules 3 and 4).
+    /// Candidates with the same number are interchangeable, so only one of them is tried (rules 3 and 4).
     group: usize,
     call: usize,
 }
@@ -124,7 +126,7 @@ impl<'a> Search<'a> {
                 self.note_longest();
                 return None;
             }
-            // At the very beginning there is no choice to be made yet.
+            // Skip `choose` in the very first iteration, because no candidates have been collected yet.
             let has_begun = round > 0 || !self.choices.is_empty();
             if has_begun && !self.choose() {
                 return Some(false);
@@ -219,9 +221,9 @@ impl<'a> Search<'a> {
                 State::UNOBSERVED
             };
             let class = &self.problem.classes[number];
-            // Appends that lead towards a returned value go first, then puts, then invisible
-            // writes. Last come appends that a get saw elsewhere, because that get probably needs
-            // them.
+            // Try the most promising writes first: appends after which the state is still a prefix of a returned value,
+            // then puts, then writes that no get has seen. Last come appends that some get has seen, but that do not
+            // fit here. That get probably needs them at another position.
             let (priority, group) = match (class.visible, class.is_put) {
                 (false, _) => (2, usize::MAX),
                 (true, true) => (1, number),
@@ -250,8 +252,9 @@ impl<'a> Search<'a> {
         gets.within(self.problem.texts.extensions(self.state, &self.problem.ranks))
     }
 
-    /// The list position and the operation after `place`, if the next event is a call. Operations
-    /// after a return cannot be next.
+    /// Looks at the event that follows position `place` in the list of unplaced events. If it is a call, returns its
+    /// position and its operation. Returns `None` at a return event, because an operation that is called after that
+    /// return cannot be placed next.
     fn call_after(&self, place: usize) -> Option<(usize, usize)> {
         let next = self.next[place];
         match self.problem.events.get(next - 1) {
@@ -349,7 +352,8 @@ impl<'a> Search<'a> {
         self.note_longest_beyond(0);
     }
 
-    /// Records the placed operations if they are the most so far, and more than `depth`.
+    /// Saves the current order as the longest partial linearization, if it is longer than both the saved one and
+    /// `depth`.
     fn note_longest_beyond(&mut self, depth: usize) {
         if self.taken.len() > depth.max(self.longest.len()) {
             self.longest.clear();
@@ -358,9 +362,9 @@ impl<'a> Search<'a> {
     }
 }
 
-/// A pseudo-random 128-bit hash of a call. A set of calls is identified by the XOR of their marks.
+/// A pseudo-random 128-bit hash of an operation's index. A set of operations is identified by the XOR of these hashes.
 fn mark(call: usize) -> u128 {
-    // Neighbouring seeds give related numbers, so the seed is a random number itself.
+    // Consecutive seeds make the generator return correlated numbers. So derive a random seed from the index first.
     let seed = fastrand::Rng::with_seed(call as u64).u64(..);
     fastrand::Rng::with_seed(seed).u128(..)
 }

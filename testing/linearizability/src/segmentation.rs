@@ -1,16 +1,17 @@
-//! Cuts the values that gets returned into the texts of writes, and draws conclusions that hold for
-//! every order of the writes.
+//! Works out which writes each value that a get returned consists of. The conclusions hold for every possible order of
+//! the writes, so the search can use them for pruning.
 //!
-//! A *segmentation* of a value is the text of at most one put, followed by texts of appends. The
-//! true sequence of writes is one of the segmentations, so a fact that holds in all of them is
-//! true. If the written texts all differ, as they do in tests, a value has only one segmentation.
+//! A *segmentation* splits a value into the text of at most one put, followed by the texts of appends. The sequence of
+//! writes that really produced the value is one of its segmentations. So a fact that holds in all segmentations is true
+//! of the real sequence. If all written texts differ, as they do in the tests, a value has only one segmentation.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::invocation::WriteClass;
 use crate::prefixes::Prefixes;
 
-/// A range of a root that a write of the class `class` may have written.
+/// A byte range of a returned value that a write of the class `class` may have produced. A class is a set of writes
+/// with the same kind and text.
 #[derive(Clone, Copy)]
 struct Segment {
     from: usize,
@@ -40,8 +41,8 @@ pub(crate) fn analyse(
         for (i, part) in parts.iter().enumerate() {
             let class = &mut classes[part.class];
             class.visible = true;
-            // If no other segment overlaps this one, it is in every segmentation of a value that
-            // reaches this far. If its class has only one write, that write took effect here.
+            // If no other segment overlaps this one, every segmentation of these bytes must use this segment. If only
+            // one append has this text, that append must have taken effect exactly here.
             let alone =
                 covered <= part.from && parts.get(i + 1).is_none_or(|next| next.from >= part.to);
             covered = part.to.max(covered);
@@ -53,8 +54,9 @@ pub(crate) fn analyse(
     true
 }
 
-/// The segments of all segmentations of those prefixes of `root` whose length is in `ends`, sorted.
-/// `None` if one of these prefixes has no segmentation.
+/// Segments the returned values that are prefixes of `root`. `ends` holds the lengths of those values. Returns every
+/// segment that occurs in some segmentation, sorted by position. Returns `None` if one of the values has no
+/// segmentation.
 fn parts(
     root: &[u8],
     ends: &HashSet<usize>,
@@ -75,7 +77,8 @@ fn parts(
     if !ends.iter().all(|end| cuts.contains(end)) {
         return None;
     }
-    // Going backwards, keep a segment if it ends where a value ends or a kept append begins.
+    // Discard the segments that belong to no complete segmentation. Going backwards, keep a segment only if it ends at
+    // the end of a value, or at the start of an append that has been kept.
     let mut leads_to_end = ends.clone();
     parts.sort_by_key(|part| (part.from, part.to));
     let mut kept = Vec::new();

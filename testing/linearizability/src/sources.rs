@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use crate::invocation::Span;
 
-/// For each get, how many puts may be the last put before it; and for each put, those gets.
+/// Relates each get to the puts that may be the last put before it in a linearization. It stores the number of such
+/// puts for each get, and the list of such gets for each put.
 ///
 /// A put may be the last one before a get if all of this holds:
 /// - Its value is a prefix of the get's value.
@@ -17,7 +18,8 @@ pub(crate) struct Sources {
     pub(crate) of_put: Vec<Vec<usize>>,
 }
 
-/// A put, and the slots of the gets whose values have the put's value as a prefix.
+/// The index of a put, and the gets whose values begin with the put's value. The gets are given as a range in the list
+/// of all gets, sorted by value.
 type Put = (usize, Range<usize>);
 
 impl Sources {
@@ -39,8 +41,8 @@ impl Sources {
         for (slot, &get) in gets.iter().enumerate() {
             let Span { call_at, return_at } = spans[get];
             let before = returns.partition_point(|&at| at < call_at);
-            // Of the puts that returned before the get was called, take the one that was called
-            // last. Every put that returned before that call is overwritten.
+            // Among the puts that returned before the get was called, find the latest call time. Any put that returned
+            // before that time was overwritten before the get, so it cannot be the source of the get's value.
             let overwritten = before.checked_sub(1).map_or(0, |last| last_call_so_far[last]);
             let begun = calls.partition_point(|&at| at < return_at);
             let recent = (0..begun).rev().take_while(|&i| last_return_so_far[i] > overwritten);

@@ -26,9 +26,9 @@ pub struct Violation {
     /// operations that returned before [`offending`](Self::offending), and some that were in
     /// progress then.
     pub order: Vec<usize>,
-    /// The index of the operation to blame. The history is linearizable until this operation
-    /// returns, and not afterwards. If the search for it ran out of time, this is a later operation
-    /// by whose return the history is not linearizable.
+    /// The index of the operation to blame. The history is linearizable until this operation returns, and not
+    /// afterwards. If the search for that operation ran out of time, this may be the index of a later one. The history
+    /// up to the return of that later operation is still not linearizable.
     pub offending: usize,
     /// The operation at the index [`offending`](Self::offending).
     pub operation: Operation,

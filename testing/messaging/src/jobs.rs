@@ -5,8 +5,8 @@ use std::fmt::Display;
 
 use crate::Outcome;
 
-/// What has happened to each job. `J` identifies a job, and `P` is what the caller wants to remember
-/// about an acknowledged push until the job is received.
+/// What has happened to each job. `J` identifies a job. `P` is data that the caller attaches to an acknowledged push,
+/// which is kept until a worker receives the job.
 #[derive(Debug)]
 pub struct Jobs<J, P = ()> {
     /// The jobs whose push may have taken effect.
@@ -40,8 +40,9 @@ impl<J, P> Default for Jobs<J, P> {
 }
 
 impl<J: Clone + Display + Ord, P> Jobs<J, P> {
-    /// Records a push. A worker may receive the job before the producer has its reply. So a test that
-    /// checks while it runs first records [`Outcome::Unknown`], before it sends the push.
+    /// Records the outcome of pushing `job`. A worker may receive the job before the producer gets its reply. A test
+    /// that checks during the run must therefore record [`Outcome::Unknown`] before it sends the push, and the real
+    /// outcome afterwards.
     pub fn record_push(&mut self, job: J, outcome: Outcome<P>) {
         match outcome {
             Outcome::Refused => _ = self.pushed.remove(&job),
@@ -56,7 +57,8 @@ impl<J: Clone + Display + Ord, P> Jobs<J, P> {
         }
     }
 
-    /// Records that a worker has received `job`. Returns its push if the job was outstanding.
+    /// Records that a worker has received `job`. If the push was acknowledged and this is the first delivery, returns
+    /// the data that was recorded with the push.
     pub fn record_received(&mut self, job: J) -> Option<P> {
         let push = self.outstanding.remove(&job);
         *self.received.entry(job).or_default() += 1;

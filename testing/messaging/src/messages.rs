@@ -27,7 +27,7 @@ impl Publication {
 pub struct Subscription {
     /// When `SUBSCRIBE` was sent. No message that was acknowledged earlier may arrive.
     pub requested_at: Duration,
-    /// When it was confirmed. Every message that is sent later must arrive.
+    /// When the node confirmed the subscription. Every message that is published later must arrive.
     pub confirmed_at: Duration,
     received: BTreeSet<usize>,
 }
@@ -90,9 +90,9 @@ impl Messages {
         Ok(())
     }
 
-    /// Runs all checks on a connection that has ended, and that received the messages `numbers` in
-    /// this order. `pinged_at` is when it sent the last `PING` that got a reply: all messages that were
-    /// acknowledged before then must have arrived.
+    /// Runs all checks on a subscriber's connection after it has ended. `numbers` lists the messages that the
+    /// connection received, in order. `pinged_at` is when it sent its last `PING` that got a reply. Every message whose
+    /// `PUBLISH` was acknowledged before that time must have arrived.
     ///
     /// `order` collects the order that all subscribers must agree on. Pass `None` if the channel's slot
     /// may have moved, because the messages of two groups have no common order.
@@ -106,8 +106,8 @@ impl Messages {
         numbers.iter().try_for_each(|&number| self.check_received(&mut subscription, number))?;
         let Some(order) = order else { return self.check_no_gap(&subscription, pinged_at) };
 
-        // If message A was acknowledged before message B was sent, A must arrive first. Receiving B
-        // therefore proves, like the reply to a `PING`, that every such A should have arrived.
+        // If the `PUBLISH` of message A was acknowledged before message B was sent, A must arrive first. So once B has
+        // arrived, every such A must have arrived too. Find the latest send time among the received messages.
         let mut newest = subscription.requested_at;
         for &number in numbers {
             let message = self.0[number];
@@ -123,8 +123,9 @@ impl Messages {
 
 /// The order of one channel's messages, as far as subscribers have seen it.
 ///
-/// Each connection receives a contiguous part of one sequence, so all connections must agree on the
-/// neighbours of each message. That also covers messages whose `PUBLISH` got no reply.
+/// Each connection receives a contiguous part of the same sequence of messages. All connections must therefore agree on
+/// which message directly precedes and follows each message. This check also works for messages whose `PUBLISH` got no
+/// reply.
 #[derive(Debug, Default)]
 pub struct MessageOrder {
     next: BTreeMap<usize, usize>,

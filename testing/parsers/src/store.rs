@@ -37,7 +37,8 @@ impl Replica {
         Self { machine, index: 1 }
     }
 
-    /// The leader's timestamp for the next entry. It depends only on the index.
+    /// The timestamp that a leader would give the next log entry. It is computed from the entry's index, so that a
+    /// fuzzer input always has the same effect.
     fn stamp(&self) -> Stamp {
         let passed = ENTRY_INTERVAL * self.index as u32;
         NodeClock::default().stamp(1, Now { monotonic: passed, wall: START + passed })
@@ -81,8 +82,8 @@ pub(crate) fn op_of(line: &str) -> Op {
     Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words: words_of(line).to_vec() }
 }
 
-/// Whether a store executes slow commands, which are those that do not finish within their fast
-/// attempt of about 5 ms.
+/// Whether a store executes slow commands. The store first tries each command with a work budget of about 5 ms. A
+/// command that exceeds this budget is *slow*, and must be run again with a larger one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SlowCommands {
     Executed,
@@ -90,7 +91,8 @@ pub(crate) enum SlowCommands {
     Refused,
 }
 
-/// A store with a single replica. It has no listeners, so blocking commands never block.
+/// A store with a single replica. It does not notify blocked clients of new data, so blocking commands return
+/// immediately here.
 pub(crate) struct SingleReplicaStore {
     pub(crate) replica: Mutex<Replica>,
     slow_commands: SlowCommands,

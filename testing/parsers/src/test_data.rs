@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use oarlock_kvserver::resp::{ParseLimits, Parser, Words};
 
-/// Longer lines in the dialogues fill large collections, and would make a seed slow.
+/// Dialogue lines that are longer than this are left out of the seeds. Such lines fill large collections, which would
+/// make a seed slow to run.
 const LINE_BYTES_MAX: usize = 200;
 
 /// A seed has this many commands of a dialogue.

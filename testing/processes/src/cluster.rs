@@ -30,7 +30,8 @@ pub struct Cluster {
     noun: &'static str,
     up: BTreeMap<usize, Process>,
     setups: BTreeMap<usize, NodeSetup>,
-    /// This is dropped last, when the nodes are dead and their logs have been printed.
+    /// The temporary directory, if the cluster owns one. This field is declared last, so that the directory is removed
+    /// only after the nodes have been killed and their logs printed.
     temp_dir: Option<TempDir>,
 }
 

@@ -1,9 +1,8 @@
 //! Ports for nodes that are started, killed and started again while other tests do the same.
 //!
-//! A process reserves a port by binding a UDP socket to the same number, and keeps that socket
-//! until it exits. The kernel gives the socket to one process only, so test executables may run
-//! concurrently. The ports lie below the ephemeral range, from which Linux assigns ports to
-//! outgoing connections and listeners on port 0.
+//! A test process reserves a TCP port by binding a UDP socket to the same port number, and keeps that socket until it
+//! exits. Only one process can bind the UDP port, so test executables may run concurrently. The ports lie below the
+//! ephemeral range, so Linux never assigns one of them to an outgoing connection or to a listener on port 0.
 
 use std::fmt;
 use std::io;
@@ -72,9 +71,9 @@ pub fn consecutive_ports(count: u16) -> u16 {
 pub(crate) fn reserve(port: u16) -> io::Result<UdpSocket> {
     let reservation = UdpSocket::bind(loopback(port))?;
 
-    // The probe only binds, and does not listen. A child process that another thread is starting
-    // right now holds a copy of the socket until its `exec`. If that copy were listening, the node
-    // could not bind the port.
+    // Check that the TCP port is free by binding it, but do not listen on it. If another thread is starting a child
+    // process right now, that child holds a copy of this socket until its `exec`. A copy that was listening would
+    // prevent the node from binding the port.
     let probe = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     probe.set_reuse_address(true)?;
     probe.bind(&loopback(port).into())?;

@@ -16,9 +16,11 @@ const IS_OUR_CHILD: &str = "a process may signal its child and wait for it";
 /// A child process. Dropping this value kills it.
 pub struct Process {
     child: Child,
-    /// This is kept outside `child`, because `Child::wait` would close it, which stops a node.
+    /// The process's standard input. A node stops when its standard input closes. `Child::wait` would close it, so it
+    /// is kept here instead of in `child`.
     input: Option<ChildStdin>,
-    /// Set once the exit has been seen. The process id may then belong to another process.
+    /// The exit status, once the process is known to have exited. From then on no signal may be sent, because Linux may
+    /// have reused the process id.
     status: Option<ExitStatus>,
     log: Option<Log>,
 }

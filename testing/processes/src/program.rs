@@ -71,11 +71,12 @@ impl Program {
         Ok(serde_json::from_str(&self.ask(node, &["status", "--json"])?)?)
     }
 
-    /// The members of the first group and their Raft state, according to `node`, in the format of
-    /// `oarlock status --json`.
+    /// Asks `node` for the cluster's members and their Raft state in group 1, the group that holds the membership. The
+    /// result has the format of `oarlock status --json`.
     ///
-    /// This starts no process, unless the program was given TLS settings with
-    /// [`with_env`](Self::with_env): only the program itself interprets those.
+    /// This normally sends the request directly, without starting a process. If TLS settings were given with
+    /// [`with_env`](Self::with_env), it runs `oarlock status` instead, because only the program can interpret those
+    /// settings.
     pub fn status(&self, node: SocketAddr) -> anyhow::Result<Value> {
         let uses_tls = self.variables.iter().any(|(name, _)| name.starts_with("OARLOCK_TLS"));
         if uses_tls { self.full_status(node) } else { request_status(node) }

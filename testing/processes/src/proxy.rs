@@ -81,9 +81,9 @@ impl Link {
     }
 }
 
-/// Receives the bytes of each read, and the socket that they came from. An empty slice is the end of
-/// the stream. The filter may block. It returns true to forward the bytes, and false to close the
-/// connection in both directions.
+/// A callback that decides whether to forward data. It is called for each read, with the bytes and the socket that they
+/// came from. An empty slice means the end of the stream. The callback may block. It returns true to forward the bytes,
+/// and false to close the connection in both directions.
 type Filter = Box<dyn FnMut(&[u8], &TcpStream) -> bool + Send>;
 
 /// How one connection is forwarded.
@@ -186,7 +186,8 @@ impl Drop for Proxy {
         self.connections.lock().is_stopped = true;
         self.reset();
 
-        // The connection wakes the accepting thread, which then sees that the proxy has stopped.
+        // Connect to the proxy, to wake the thread that is blocked in `accept`. That thread then sees that the proxy
+        // has stopped.
         if TcpStream::connect_timeout(&self.addr, CONNECT_TIMEOUT).is_ok() {
             drop(self.acceptor.take().map(JoinHandle::join));
         }
@@ -226,7 +227,7 @@ fn relay(
 fn forward(mut source: &TcpStream, mut sink: &TcpStream, mut filter: Filter) {
     let mut buffer = vec![0; READ_BYTES_MAX];
     loop {
-        // A reset counts as the end of the stream, so that it does not cross a cut link either.
+        // Treat a reset as the end of the stream. It is then held back by a cut link, like any other data.
         let len = source.read(&mut buffer).unwrap_or(0);
         if !filter(&buffer[..len], source) {
             return [source, sink].into_iter().for_each(close);

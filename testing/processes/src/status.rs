@@ -5,9 +5,9 @@
 //! This module sends the tool's request from the test's own process. Every release answers that
 //! request, and it needs no password, unlike `INFO`.
 //!
-//! The types below repeat the encoding of `ClusterStatus` in `oarlock-server`. Importing that type
-//! would make every user of this crate compile the whole server. The encoding is released, so its
-//! fields and variants keep their order.
+//! The types below duplicate the wire encoding of `ClusterStatus` in `oarlock-server`. Importing that type would make
+//! every user of this crate compile the whole server. The copy cannot become outdated, because released versions use
+//! this encoding, so the order of its fields and variants never changes.
 
 use std::net::SocketAddr;
 use std::time::Duration;

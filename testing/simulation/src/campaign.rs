@@ -13,7 +13,8 @@ use crate::reduction::{Case, Symptom, reduce};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How many empty cells of the coverage tables are listed by name. The tables show all of them.
+/// The coverage tables count the runs for each pair of workloads, and for each workload with each fault. At most this
+/// many pairs that never ran together are also listed by name. The tables show all such pairs.
 const EMPTY_CELLS_SHOWN: usize = 10;
 
 #[derive(clap::Args)]

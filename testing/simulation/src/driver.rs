@@ -78,7 +78,8 @@ impl RunOptions {
         Self { subject, mutant: None, features: None, show: false }
     }
 
-    /// A silent run with `mutant`, of the subject and with the features that can find it.
+    /// The options for a run that searches for the planted bug `mutant`. They select the simulation and the features
+    /// that can find the bug, and print no trace.
     pub fn with_mutant(mutant: Mutant) -> Self {
         Self { mutant: Some(mutant), features: mutant.features(), ..Self::new(Subject::of(mutant)) }
     }
@@ -268,8 +269,8 @@ impl Campaign {
     }
 }
 
-/// Runs `seeds` on `threads` threads. After each run, calls `go_on` with the results so far, and
-/// with that run if it failed. Once `go_on` returns false, no more seeds are started.
+/// Runs `seeds` on `threads` threads. After each run, calls `go_on` with the results so far and, if the run failed,
+/// with its failure. Once `go_on` returns false, no more seeds are started.
 pub fn run_seeds(
     seeds: Range<u64>,
     options: RunOptions,

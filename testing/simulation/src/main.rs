@@ -148,8 +148,9 @@ fn main() -> ExitCode {
     }
 }
 
-/// Calls `command` with the mutant of `options` active, and returns whether it passed. If the mutant
-/// needs an environment variable, this program starts itself again with that variable.
+/// Calls `command` with the mutant (planted bug) of `options` switched on, and returns whether the command passed. Some
+/// mutants are switched on by an environment variable. For those, this program starts itself again with that variable
+/// set.
 fn with_mutant(
     options: RunOptions,
     command: impl FnOnce(RunOptions) -> bool,

@@ -1,8 +1,8 @@
 //! Mutants: bugs that can be switched on, to show that the simulations find them.
 //!
-//! The mutants of Raft's rules, of the shards and of whole nodes are planted in the product, behind
-//! the feature `mistakes`. The mutants of storage and of the key-value service are implemented in
-//! the simulation itself.
+//! Some mutants are compiled into the product's own code, behind the Cargo feature `mistakes`. Those are the bugs in
+//! the Raft algorithm, in sharding, and in the rest of a node. The mutants of storage and of the key-value service are
+//! implemented in the simulation itself.
 
 use std::fmt;
 use std::str::FromStr;
@@ -59,7 +59,7 @@ impl Mutant {
         }
     }
 
-    /// The features that are used to search for a mutant of the `nodes` simulation.
+    /// For a mutant of the `nodes` simulation: the workloads, faults and environment with which the search for it runs.
     pub(crate) fn features(self) -> Option<Features> {
         match self {
             #[cfg(feature = "mistakes")]
@@ -132,7 +132,7 @@ pub enum ServiceMutant {
     ReadsFromAnyPeer,
     /// A leader measures times to live by its wall clock.
     ExpiresByWallClock,
-    /// A leader uses its own wall clock as if the majority had confirmed it.
+    /// A leader timestamps entries with its own wall clock, without comparing it with the clocks of the other members.
     TrustsOwnClock,
     /// A leader raises the feature level without the answers of the learners.
     RaisesWithoutLearners,
@@ -146,11 +146,13 @@ pub enum ServiceMutant {
     SnapshotWithoutLevel,
     /// A pop creates no lease.
     PopsWithoutDelivery,
-    /// A blocked client joins the wait queue only after its first probe has found nothing.
+    /// A blocked client registers for wake-ups only after its first check has found the queue empty. It misses a job
+    /// that arrives in between.
     JoinsAfterProbe,
-    /// A blocked client that gives up during an attempt does not wake the next one.
+    /// A blocked client that was woken for a job, and gives up while its request is in flight, does not wake the next
+    /// blocked client.
     LeavesWithItsTurn,
-    /// A blocked client sends its pop through the log instead of a read-only probe.
+    /// A blocked client checks for a job by sending its pop through the log, instead of using a read.
     ProbesByWriting,
 }
 

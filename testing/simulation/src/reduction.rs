@@ -1,7 +1,7 @@
 //! Reduces a failing run of whole nodes to fewer features, by delta debugging (Zeller and Hildebrandt, 2002).
 //!
-//! Removing a feature changes the order of all threads, so the bug may be missed although the feature was not needed.
-//! The result is therefore small, but not always minimal.
+//! Removing a feature changes the scheduling of all threads. The run may then miss the bug by chance, although the bug
+//! does not depend on that feature. The result is therefore small, but not always minimal.
 
 use std::thread::{self, available_parallelism};
 use std::time::{Duration, Instant};
@@ -40,7 +40,8 @@ impl Case {
     }
 }
 
-/// What two violations have in common if they count as the same failure.
+/// The part of a violation by which failures are compared. Two violations with the same symptom count as the same
+/// failure.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Symptom {
     Invariant(usize),
@@ -92,7 +93,8 @@ pub(crate) fn reduce(case: Case, symptom: &Symptom, time: Duration, threads: usi
     Case { features, ..case }
 }
 
-/// Removes ever smaller parts of `features` for as long as the rest `fails`. Tries `threads` parts at once.
+/// Finds a small subset of `features` for which `fails` still returns true. It tries to remove large groups of features
+/// first, and then smaller and smaller ones. It tests `threads` candidates in parallel.
 fn minimise(
     mut features: Features,
     threads: usize,

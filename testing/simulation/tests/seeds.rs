@@ -63,8 +63,8 @@ fn run_clean_seeds_until(subject: Subject, default_count: u64, rare: &[Counter])
     let mut unseen = rare.to_vec();
     unseen.retain(|it| campaign.counters.get(*it) == 0);
 
-    // Any code change alters what a seed does, so a rare check or event may occur only with a later
-    // seed.
+    // Run additional seeds while an invariant or event has not been reached. Any code change alters what each seed
+    // does, so a rare case may move beyond the default number of seeds.
     let mut further = (count + 1..8 * count).step_by(THREADS);
     while !unchecked.is_empty() || !unseen.is_empty() {
         let first =
@@ -83,7 +83,8 @@ fn simulator() -> PathBuf {
     test.parent().unwrap().with_file_name("oarlock-sim")
 }
 
-/// A simulation in which the rare events never happen would prove nothing.
+/// Asserts that each of `events` has happened more than `limit` times. A simulation in which the rare events never
+/// happen would prove nothing.
 #[track_caller]
 fn assert_more_than(limit: u64, counters: &Counters, events: &[Counter]) {
     for &event in events {
@@ -183,8 +184,8 @@ fn every_invariant_of_whole_nodes_holds_with_random_features() {
     assert_more_than(0, &campaign.counters, &[Counter::Seeds]);
 }
 
-/// Random seeds would need minutes to reach the invariants that need a specific workload and a
-/// specific fault.
+/// This test uses chosen combinations of features. Some invariants are checked only when a specific workload meets a
+/// specific fault, and random seeds would need minutes to reach those.
 #[test]
 fn every_invariant_of_whole_nodes_is_checked_and_holds() {
     const SEEDS_MAX: u64 = 20;
@@ -236,10 +237,12 @@ fn the_runs_that_have_found_bugs_pass() {
     }
 }
 
-/// A fixed bug must be removed from the list, because its entry would hide other bugs.
+/// Checks that each bug in the list of known bugs still occurs. A fixed bug must be removed from the list, because its
+/// entry would hide other bugs.
 #[test]
 fn each_known_bug_is_found() {
-    // Any code change alters what a seed does, so the example may need a later seed.
+    // The number of seeds to try for each known bug. Any code change alters what a seed does, so the seed in the bug's
+    // example may no longer hit the bug.
     const SEEDS_MAX: u64 = 40;
 
     for bug in KnownBug::ALL {

@@ -1,6 +1,6 @@
 //! Shows where two long texts begin to differ.
 
-/// A text is cut to this many characters, of which a third lie before the difference.
+/// The maximum number of characters that are shown of a text. A third of them come before the first difference.
 const SHOWN_MAX: usize = 150;
 
 /// Two lines, for what was `found` and what was `expected`.

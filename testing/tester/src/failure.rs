@@ -25,8 +25,9 @@ impl Failure {
         self.seed
     }
 
-    /// The number of commands, reads and faults that remain after shrinking. It is 0 for a failure in the long run,
-    /// which uses no cluster.
+    /// The number of commands, reads and faults that are needed to reproduce the failure, after the tester has removed
+    /// the unnecessary ones. It is 0 if the failure was found in the *long run*, which applies many commands to two
+    /// copies of the state machine without a cluster.
     pub fn steps(&self) -> usize {
         self.plan.steps.len()
     }

@@ -8,7 +8,8 @@ pub(crate) struct Field<'a> {
     pub(crate) expected: &'a str,
 }
 
-/// The innermost fields of structs and tuples that differ. A collection is one field.
+/// Compares two `Debug` outputs, and returns the fields that differ. It descends into structs and tuples to find the
+/// innermost such fields. A collection is compared as a whole.
 pub(crate) fn differences<'a>(found: &'a str, expected: &'a str) -> Vec<Field<'a>> {
     if found == expected {
         return Vec::new();
@@ -30,7 +31,8 @@ pub(crate) fn differences<'a>(found: &'a str, expected: &'a str) -> Vec<Field<'a
     fields
 }
 
-/// The name of the type, and the name and the value of each field, of `Name { a: 1 }` or `Name(1)`.
+/// Parses `Debug` output of the form `Name { a: 1 }` or `Name(1)`. Returns the type's name, and the name and value of
+/// each field.
 fn split(text: &str) -> Option<(&str, Vec<(String, &str)>)> {
     let (name, body) = text.split_at(text.find(|c: char| !c.is_alphanumeric() && c != '_')?);
 

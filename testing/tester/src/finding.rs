@@ -1,8 +1,8 @@
 //! The problems that a run can detect (*findings*), and how a finding aborts the run.
 //!
-//! Findings arise deep inside a call of a peer, where no error can be returned. So they unwind the stack, like the
-//! state machine's own panics. Because Raft catches some panics, the first finding is also stored in a thread-local
-//! variable.
+//! A finding is detected deep inside a call into a Raft peer, where no error can be returned. So it aborts the run by
+//! unwinding the stack, as a panic of the state machine does. Raft catches some panics, so the first finding is also
+//! stored in a thread-local variable, where it cannot get lost.
 
 use std::cell::{Cell, RefCell};
 use std::fmt::Display;
@@ -23,7 +23,8 @@ pub enum Problem {
     WrongSnapshot,
     /// A command takes effect twice, after a retry or a restart.
     AppliedTwice,
-    /// After a restart, a state machine on disk lacks changes that its applied index claims to include.
+    /// After a restart, a state machine that keeps its own files reports an applied index, but lacks the effects of
+    /// some entries up to that index.
     LostAtRestart,
     /// A node refuses to start with the machine's applied index.
     CannotStart,
@@ -63,7 +64,8 @@ pub(crate) fn guard<T>(what: impl Display, code: impl FnOnce() -> T) -> T {
 
 /// Returns the result of `run`, or its first finding. Calls may be nested: a finding aborts only the innermost.
 pub(crate) fn watch<T>(run: impl FnOnce() -> T) -> Result<T, Finding> {
-    // Shrinking repeats a panic hundreds of times, so the panics of this thread are not printed meanwhile.
+    // Install a panic hook that suppresses this thread's panic messages during a run. Shrinking a failure repeats the
+    // same panic hundreds of times.
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let print = panic::take_hook();

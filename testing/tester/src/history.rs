@@ -1,9 +1,9 @@
 //! The reference history: the states and results of a copy of the state machine that applies the log once, without
 //! faults.
 //!
-//! A *position* is a number of applied commands. The log fixes the order of the commands, so checking linearizability
-//! needs no search. Each result must match a position that is no earlier than any position that clients had observed
-//! when the operation began.
+//! A *position* identifies a state in the history by the number of commands that have been applied. The log fixes the
+//! order of the commands, so checking linearizability needs no search. Each result must match the history at some
+//! position. That position must not be earlier than any position that a client had observed when the operation began.
 
 use std::sync::Arc;
 
@@ -87,8 +87,9 @@ impl History {
 
     /// Fails if the repeated command of `step` changed the state.
     ///
-    /// A state machine may legitimately record the duplicates that it has seen. So if there is a query, only its result
-    /// is compared.
+    /// Checks that applying the command of `step` a second time has not changed the state. If the user has supplied a
+    /// query, only the query's result is compared. The full state may legitimately change, because a state machine may
+    /// record the duplicates that it has seen.
     fn require_no_effect(&self, step: usize) {
         let [.., before, after] = &self.states[..] else { return };
         let has_effect = match before.query {
@@ -117,7 +118,8 @@ impl History {
         }
     }
 
-    /// How `machine` and its last `answer` differ from the history at `position`, as the end of a failure message.
+    /// Compares `machine` and its last `answer` with the history at `position`. Returns `None` if they agree. Otherwise
+    /// returns a description of the difference, worded as the end of a sentence in a failure message.
     pub(crate) fn difference(
         &self,
         position: usize,
@@ -145,14 +147,16 @@ impl History {
         Some(state.difference(expected, &self.moment(position), &self.subject))
     }
 
-    /// How the query's `answer` differs from that at `position`, as the end of a sentence.
+    /// Compares the query result `answer` with the history's result at `position`. Returns `None` if they agree.
+    /// Otherwise returns a description of the difference, worded as the end of a sentence.
     pub(crate) fn query_difference(&self, position: usize, answer: &str) -> Option<String> {
         let expected = self.states[position].query.as_deref().filter(|it| *it != answer)?;
         let moment = self.moment(position);
         Some(format!("gives another answer to the query {moment}.{}", contrast(answer, expected)))
     }
 
-    /// Whether a new copy that applies the log up to `position` answers the query as the history does.
+    /// Checks that the query's result is reproducible. Applies the log up to `position` to a new copy of the state
+    /// machine, and returns whether the query gives the same result there as in the history.
     pub(crate) fn replays_query(&self, position: usize) -> bool {
         let mut machine = new_machine(&self.subject);
         for record in &self.records[..position] {
@@ -172,7 +176,8 @@ impl History {
         self.replay_on(new_machine(&self.subject))
     }
 
-    /// Lets a new `machine` apply the log. Returns its first difference, and the steps up to there.
+    /// Applies the log to the new state machine `machine`, and compares it with the history after each command. Returns
+    /// the first difference, and the plan's steps whose commands were applied up to that point.
     pub(crate) fn replay_on(&self, mut machine: Box<dyn Machine>) -> Option<(String, Vec<usize>)> {
         (0..=self.last_position()).find_map(|position| {
             let records = &self.records[..position];
@@ -182,8 +187,8 @@ impl History {
         })
     }
 
-    /// The position at which the command of `step` returned `answer`. It must be after `floor`, the latest position
-    /// that clients had observed when it was submitted.
+    /// Finds the position in the history at which the command of `step` returned `answer`. That position must be after
+    /// `floor`, the latest position that any client had observed when the command was submitted.
     pub(crate) fn place_answer(&self, step: usize, answer: &str, floor: usize) -> usize {
         let nth =
             self.records[floor..].iter().position(|it| it.step == step && it.answer == answer);
@@ -199,8 +204,8 @@ impl History {
         )
     }
 
-    /// The first position from `floor` on at which the query returns `answer`. If there is none, the error is the end
-    /// of a failure message.
+    /// Finds the first position in the history, at or after `floor`, at which the query returns `answer`. If there is
+    /// none, the read was not linearizable, and the error holds the end of a sentence for the failure message.
     pub(crate) fn place_read(&self, answer: &str, floor: usize) -> Result<usize, String> {
         let nth =
             self.states[floor..].iter().position(|state| state.query.as_deref() == Some(answer));

@@ -27,12 +27,13 @@
 //! Tester::new(Counter::default, |random| random.u64(1..10)).query(|counter| counter.0).run();
 //! ```
 //!
-//! Each seed generates a *plan* of commands, reads and faults, which three *replicas* execute in virtual time. An
-//! additional copy of the state machine applies the log without any fault. Its *history* of states and results is the
-//! reference with which the replicas and the clients' results must agree.
+//! Each seed generates a *plan*, which is a sequence of commands, reads and faults. A simulated cluster of three
+//! *replicas* executes the plan in virtual time. An additional copy of the state machine applies the same log without
+//! any fault, and its states and results form the reference *history*. The replicas' states and the clients' results
+//! must agree with that history.
 //!
-//! Separately from the cluster, a *pair* of copies checks large states, and checks that the state machine does not
-//! depend on a clock.
+//! The tester also applies commands to a *pair* of copies of the state machine, without a cluster. That is fast enough
+//! to reach large states. The pair is also used to check that the state machine does not depend on a clock.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -16,17 +16,20 @@ use crate::finding::{DETERMINISM, Finding, Problem, WHOLE_SNAPSHOT, found, watch
 use crate::state::State;
 use crate::subject::{Command, Machine, Subject, new_machine, restored_machine, stored_snapshot};
 
-/// The minimum and maximum number of commands in the long run. Beyond the minimum, the run ends after `LONG_RUN_MAX`.
+/// The minimum and maximum number of commands in the *long run*, which tests large states on a pair. Once it has
+/// reached the minimum, the run also ends when it has taken `LONG_RUN_MAX`.
 const LONG_RUN_COMMANDS: Range<usize> = 500..10_000;
 const LONG_RUN_MAX: Duration = Duration::from_secs(1);
 
 /// The long run also ends at a snapshot of this size.
 const SNAPSHOT_BYTES_MAX: usize = 4 << 20;
 
-/// The states are compared each time the number of commands has grown by this fraction.
+/// Sets how often the two states are compared. After a comparison at `n` commands, the next one comes about
+/// `n / GROWTH_DIVISOR` commands later.
 const GROWTH_DIVISOR: u64 = 8;
 
-/// A difference is attributed to snapshots or to a clock only if this many pairs agree without them.
+/// Before the tester blames snapshots or a clock for a difference, it repeats the commands this many times without
+/// them. If any repetition also differs, the state machine is simply not deterministic.
 const REPLAYS: usize = 6;
 
 const NO_CLOCK: &str = "The state, its snapshot and the answers must not depend on `SystemTime` or `Instant`. Put the \
@@ -49,14 +52,15 @@ struct Pair<'a> {
 #[derive(Clone, Copy)]
 struct Treatment {
     clock: Clock,
-    /// Whether a new copy takes over from a snapshot after each comparison.
+    /// Whether the second copy is replaced after each comparison by a new copy that is restored from its snapshot.
     restores: bool,
 }
 
 const NONE: Treatment = Treatment { clock: Clock::Real, restores: false };
 const RESTORES: Treatment = Treatment { clock: Clock::Real, restores: true };
 
-/// Lets the state grow far beyond that of a run on the cluster.
+/// Performs the *long run*: applies thousands of random commands to a pair, and compares the two copies. The state
+/// grows far larger than it does in a run on the simulated cluster.
 pub(crate) fn check_long_run(subject: &Arc<dyn Subject>, seed: u64) {
     let deadline = Instant::now() + LONG_RUN_MAX;
     let mut random = Rng::with_seed(seed);
@@ -79,7 +83,8 @@ pub(crate) fn check_long_run(subject: &Arc<dyn Subject>, seed: u64) {
     check_clocks(subject, &commands);
 }
 
-/// Applies `commands` under each false clock, if the machine has read a clock since the last check.
+/// Checks that the state machine does not depend on the time, by applying `commands` to a pair once for each kind of
+/// fake clock. The check is skipped if the state machine has not read a clock since the last check.
 pub(crate) fn check_clocks(subject: &Arc<dyn Subject>, commands: &[Arc<Command>]) {
     if !clock::take_was_read() {
         return;
@@ -93,9 +98,11 @@ pub(crate) fn check_clocks(subject: &Arc<dyn Subject>, commands: &[Arc<Command>]
     }
 }
 
-/// Finds the simplest cause that makes a pair differ, and aborts the run with it.
+/// Finds out why the two copies of a pair differ, and aborts the run with that finding. It tests the simplest cause
+/// first: nondeterminism, then a faulty snapshot, and then a dependence on the clock.
 ///
-/// `difference` was observed in a pair whose second copy restores snapshots and has `clock`.
+/// `difference` describes what was observed. In that pair, the second copy restored snapshots and saw the clock
+/// `clock`.
 fn blame(
     subject: &Arc<dyn Subject>,
     commands: &[Arc<Command>],
@@ -127,7 +134,8 @@ fn blame(
     found(problem, text)
 }
 
-/// Returns the first difference of a new pair, as the end of a sentence.
+/// Applies `commands` to a new pair. If the two copies differ, the error describes the first difference, worded as the
+/// end of a sentence.
 fn replay(
     subject: &Arc<dyn Subject>,
     commands: &[Arc<Command>],
@@ -170,7 +178,8 @@ impl<'a> Pair<'a> {
         self.compare(command)
     }
 
-    /// Compares the states after the `last` command, and again after a restore.
+    /// Compares the states of the two copies after the command `last`. If the second copy restores snapshots, compares
+    /// them again after the restore.
     fn compare(&mut self, last: &Command) -> Result<(), String> {
         let moment = format!("after command {}, {last}", self.last.index);
         let expected = State::of(&mut *self.first);

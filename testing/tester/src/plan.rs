@@ -1,5 +1,6 @@
-//! The plan of one run: its commands, reads and faults. Every fault heals automatically, so shrinking can remove any
-//! step.
+//! The plan of one run: a sequence of steps, each of which is a command, a read or a fault. To simplify a failing plan,
+//! the tester removes steps from it (*shrinking*). Every fault ends by itself after a while, so any step can be removed
+//! independently of the others.
 
 use std::fmt::{self, Display};
 use std::sync::Arc;
@@ -20,9 +21,10 @@ pub enum Retries {
     /// They do not retry it.
     #[default]
     Never,
-    /// They submit the same command again, so the machine must recognise it.
+    /// The clients submit the same command again. The state machine must recognise the duplicate itself.
     Plain,
-    /// The state machine is wrapped in `Once`, and they retry the command with the same sequence number.
+    /// The state machine is wrapped in `Once`, which deduplicates commands. The clients retry a command with the same
+    /// sequence number.
     Once,
 }
 
@@ -33,14 +35,15 @@ pub enum Reads {
     /// With `read`, at any node.
     #[default]
     Linearizable,
-    /// With `read_stale`, at any node. The results are still checked for linearizability, so a failure shows which
-    /// anomalies a program with such reads can observe.
+    /// The clients use `read_stale`, at any node. The results are still checked for linearizability, so a failure shows
+    /// which anomalies a program with such reads can observe.
     Stale,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    /// Decides the delays and losses of messages, the times of writes, and what a power cut leaves.
+    /// The seed for the run's remaining random choices: the delays and losses of messages, the durations of disk
+    /// writes, and which data survives a power cut.
     pub(crate) seed: u64,
     pub(crate) retries: Retries,
     pub(crate) reads: Reads,
@@ -104,7 +107,8 @@ pub(crate) fn draw_steps(subject: &dyn Subject, commands: usize, random: &mut Rn
         });
     }
 
-    // After a short pause, the next step overlaps with the messages and writes of this one.
+    // Choose the pause before the next step. If it is short, the next step overlaps with the messages and disk writes
+    // of this one.
     let mut pause =
         || if random.bool() { micros(random.u64(..6_000)) } else { millis(random.u64(20..250)) };
     actions.into_iter().map(|action| Step { action, pause: pause() }).collect()

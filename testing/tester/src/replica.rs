@@ -10,7 +10,9 @@ use crate::finding::{DETERMINISM, Problem, WHOLE_SNAPSHOT, found};
 use crate::history::History;
 use crate::subject::{Machine, Source};
 
-/// A difference is attributed to a snapshot or a restart only if this many fresh copies agree with the history.
+/// Before the tester blames a snapshot or a restart for a difference, it applies the log to this many new copies of the
+/// state machine. If any of them also differs from the reference history, the state machine is simply not
+/// deterministic.
 const REPLAYS: usize = 12;
 
 /// Where a replica has its state from.
@@ -30,7 +32,8 @@ pub(crate) struct Replica {
     origin: Origin,
     /// The applied index that the machine stated when it was opened.
     stated_index: Option<Index>,
-    /// The position in the history. It is `None` until a state that was opened or restored has been compared.
+    /// The number of commands that this state reflects, which is its position in the reference history. After the state
+    /// machine is opened or restored, this is `None` until its state has been compared with the history.
     position: Cell<Option<usize>>,
 }
 
@@ -47,8 +50,8 @@ impl Replica {
 
     /// Runs the query, and checks its result if the state came from a snapshot.
     ///
-    /// If a snapshot omits some state, the restored copy produces the same snapshot bytes again. Only the query may
-    /// then reveal the loss.
+    /// Comparing snapshots is not enough. If the snapshot format omits part of the state, a restored copy lacks that
+    /// part, but still produces the same snapshot bytes as a correct copy. Only the query can then reveal the loss.
     pub(crate) fn query(&self) -> Option<String> {
         let answer = self.machine.borrow().query()?;
 
@@ -63,8 +66,9 @@ impl Replica {
         Some(answer)
     }
 
-    /// Compares a newly opened or restored state with the history at index `applied`, and returns its origin. Returns
-    /// `None` if it was already compared.
+    /// If the state machine has just been opened or restored, compares its state with the reference history at the log
+    /// index `applied`. Returns where that state came from, such as a snapshot. Returns `None` if the state has already
+    /// been compared.
     pub(crate) fn compare_if_new(&self, applied: Index) -> Option<Origin> {
         if self.position.get().is_some() {
             return None;
@@ -78,7 +82,8 @@ impl Replica {
         drop(history);
 
         if self.origin == Origin::Snapshot {
-            // A read that waited for the snapshot was answered before the position was known.
+            // Run the query now, to check its result. A read that was waiting for the snapshot may already have run it,
+            // but could not check the result, because the position in the history was still unknown.
             self.query();
         }
         Some(self.origin)

@@ -1,7 +1,8 @@
 //! The observable state of a state machine at one moment, and how a difference between two states is reported.
 //!
-//! Even correct copies differ in their `Debug` output, for example in caches, statistics and paths. So a message shows
-//! the query's result, or a field that is known to be in the snapshots.
+//! Even two correct copies of a state machine can differ in their `Debug` output, for example in caches, statistics and
+//! paths. A failure message therefore does not show the whole output. It shows the query's result, or a single field
+//! that is known to be stored in snapshots.
 
 use std::sync::Arc;
 
@@ -26,7 +27,8 @@ impl State {
         self.fingerprint != other.fingerprint || self.query != other.query
     }
 
-    /// How this state differs from the `expected` one at that `moment`, as the end of a sentence.
+    /// Describes how this state differs from `expected`, worded as the end of a sentence in a failure message. `moment`
+    /// is a phrase that says when the states were compared.
     pub(crate) fn difference(
         &self,
         expected: &Self,
@@ -43,7 +45,7 @@ impl State {
         format!("has another {what} {moment}.{}", self.contrast(expected, subject))
     }
 
-    /// The lines that show a value in which this state differs from the `expected` one.
+    /// Formats the lines of a failure message that show one differing value, as it is in this state and in `expected`.
     pub(crate) fn contrast(&self, expected: &Self, subject: &Arc<dyn Subject>) -> String {
         if let Some((found, expected)) = self.query.as_ref().zip(expected.query.as_ref())
             && found != expected
@@ -61,7 +63,9 @@ impl State {
         })
     }
 
-    /// Restores both snapshots into new copies, which then differ only in what the snapshots hold.
+    /// Looks for a field in which this state differs from `expected`, and formats it. Both snapshots are first restored
+    /// into new copies of the state machine, so that data that is not part of a snapshot does not show up as a
+    /// difference.
     fn contrast_field(&self, expected: &Self, subject: &Arc<dyn Subject>) -> Option<String> {
         let restored = |state: &Self| {
             let copy = watch(|| {
@@ -75,7 +79,8 @@ impl State {
         let (expected_copy, saved_again) = restored(expected)?;
         let (twin, saved_by_twin) = restored(expected)?;
 
-        // Even two copies of the same snapshot can differ in a path, a start time, or the order of a `HashMap`.
+        // Ignore the fields that differ even between two copies restored from the same snapshot, such as a path, a
+        // start time, or the order of a `HashMap`.
         let unstable = differences(&twin, &expected_copy);
         let is_stable = |field: &&Field| unstable.iter().all(|other| other.path != field.path);
         let saved = differences(&found_copy, &expected_copy);
@@ -92,7 +97,8 @@ impl State {
             return live.iter().find(is_reordered).map(show);
         }
 
-        // If `restore` drops a field, only the live copies show it. It can be named only if exactly one field differs.
+        // If `restore` loses a field, the restored copies agree, and only the original state machines differ in that
+        // field. They may also differ in harmless fields, so the field is reported only if it is the only difference.
         let drops_field =
             saved_again == saved_by_twin && saved_again != expected.fingerprint.snapshot;
         let [field] = live.iter().filter(is_stable).collect::<Vec<_>>()[..] else { return None };

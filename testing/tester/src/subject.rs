@@ -33,7 +33,8 @@ impl Display for Command {
     }
 }
 
-/// The value by which states are compared: the digest of the view or, for a state machine without a view, the snapshot.
+/// The value by which two states are compared. If the state machine implements `view`, this is the digest of that view.
+/// Otherwise it is the bytes of a snapshot.
 pub(crate) struct Fingerprint {
     pub(crate) snapshot: Vec<u8>,
     pub(crate) digest: Option<Digest>,
@@ -51,7 +52,8 @@ impl PartialEq for Fingerprint {
     }
 }
 
-/// The directory of one copy of the machine, if it is on disk. It is removed with its last user.
+/// The temporary directory of one copy of the state machine, or `None` if the state machine keeps no files. The
+/// directory is removed when the last reference to it is dropped.
 pub(crate) type MachineDir = Option<Arc<TempDir>>;
 
 pub(crate) trait Subject: Send + Sync {
@@ -92,7 +94,7 @@ pub(crate) fn stored_snapshot(machine: &mut dyn Machine) -> Vec<u8> {
 /// One copy of the user's state machine. Its results are formatted with `Debug`.
 pub(crate) trait Machine: Send {
     fn apply(&mut self, id: EntryId, command: &Command) -> String;
-    /// The bytes of the last answer. They are empty unless outputs are encoded.
+    /// The encoded output of the last command. It is empty unless the test has enabled `Tester::encoded_outputs`.
     fn encoded_answer(&self) -> &[u8];
     fn query(&self) -> Option<String>;
     fn invariant(&self) -> Result<(), String>;
@@ -173,7 +175,7 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Subject for Functio
     }
 }
 
-/// Encodes a command or an output, which must decode to the same.
+/// Encodes a command or an output, and checks that decoding the bytes gives the same value again.
 fn encode_checked<T: Wire + Debug>(
     what: &str,
     value: &T,
@@ -207,7 +209,8 @@ fn text_of<T: Wire + Debug>(bytes: &[u8]) -> Result<String, CodecError> {
 struct Instance<M: StateMachine> {
     machine: M,
     functions: Arc<Functions<M>>,
-    /// What the machine sees while it changes or saves its state. The query and the invariant see the real time.
+    /// The clock, real or fake, that the state machine sees while it changes or saves its state. The user's query and
+    /// invariant always see the real time.
     clock: Clock,
     encoded_answer: Vec<u8>,
     _machine_dir: MachineDir,

@@ -23,14 +23,17 @@ use crate::progress::Progress;
 use crate::recording;
 use crate::subject::{Functions, Machine, Subject, encode_output, new_machine};
 
-/// Shrinking ends after so many runs, or for a slow machine after this time.
+/// The limits on shrinking, which simplifies a failing plan by running it with fewer steps. Shrinking ends after this
+/// many runs, or after `SHRINKING_MAX` if the state machine is slow.
 const SHRINKING_RUNS_MAX: u32 = 400;
 const SHRINKING_MAX: Duration = Duration::from_secs(60);
 
-/// A shrunk plan has different timing, so this many seeds are tried to reproduce the failure.
+/// Removing steps from a failing plan changes its timing, so the original seed may no longer fail. This many seeds are
+/// tried for each simplified plan.
 const SHRINKING_SEEDS: usize = 3;
 
-/// After this time, even a clock with a resolution of one second has advanced.
+/// The real time that must pass before the first run's log is applied again. After this time, even a clock with a
+/// resolution of one second has advanced.
 const CLOCK_TICK: Duration = Duration::from_secs(1);
 
 /// Tests the state machine `M`. The [front page](crate) has an example.
@@ -90,7 +93,8 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
         self
     }
 
-    /// Adds something that clients read. Its answers must be linearizable, and are compared as `Debug` shows them.
+    /// Adds a read-only query that the simulated clients run on the state machine. Its results must be linearizable.
+    /// They are compared by their `Debug` output.
     pub fn query<R: Debug>(mut self, query: impl Fn(&M) -> R + Send + Sync + 'static) -> Self {
         let earlier = self.functions.query.take();
         self.functions.query = Some(Arc::new(move |machine| match &earlier {
@@ -110,7 +114,8 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
         self
     }
 
-    /// Sets what the clients do about an unknown result. Choose what your program does.
+    /// Sets whether and how the simulated clients retry a command whose result is unknown. Choose the behaviour that
+    /// your own program has.
     pub fn retries(self, retries: Retries) -> Self {
         Self { retries, ..self }
     }
@@ -143,7 +148,8 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
         }
     }
 
-    /// Performs one run per seed and one long run, and returns the first failure.
+    /// Runs the test, and returns the first failure. It performs one run on a simulated cluster for each seed. It also
+    /// performs one *long run* without a cluster, which applies many commands in order to reach a large state.
     ///
     /// A successful check takes at least a second, because the first run's log is applied again after the real clock
     /// has advanced.
@@ -164,8 +170,9 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
                     });
                 }
                 Err(finding) => {
-                    // Check for a dependence on the clock first. If a clock tick during this run caused the failure, no
-                    // shorter run would reproduce it.
+                    // Before shrinking the plan, check whether the state machine depends on the real clock. If the
+                    // failure occurred only because the clock advanced during this run, no shorter run would reproduce
+                    // it.
                     first_run.map_or(Ok(()), LateReplica::replay)?;
                     return Err(shrink(&subject, Failure { seed, finding, plan }, &progress));
                 }
@@ -219,7 +226,8 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
     }
 }
 
-/// Plays `plan` on the cluster, and then its commands under false clocks.
+/// Executes `plan` on the simulated cluster. Then applies the same commands to copies of the state machine that see
+/// fake clocks.
 fn play(
     subject: &Arc<dyn Subject>,
     plan: &Plan,

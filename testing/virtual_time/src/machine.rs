@@ -6,8 +6,8 @@ use std::time::Duration;
 use oarlock_kernel::Host;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// A thread that spins without a system call stops the virtual clock, so no timeout would end the
-/// test. This limit ends it with `SIGXCPU` instead. It counts CPU time, which does not depend on
+/// The limit on a test's real CPU time, after which Linux ends it with `SIGXCPU`. A thread that spins without a system
+/// call stops the virtual clock, so no timeout would end such a test. CPU time is used because it does not depend on
 /// the load of the machine.
 const CPU_SECONDS_MAX: u64 = 300;
 

@@ -1,8 +1,8 @@
 //! Runs the current test in a process of its own.
 //!
-//! A simulation must be alone in its process, because it shares the locks of the standard library and all static
-//! variables with any other thread. So the test that cargo runs only starts the test executable again with its own
-//! name as the filter, waits for that process, and prints its output.
+//! A simulation must be alone in its process. Otherwise it would share the standard library's locks and all static
+//! variables with the threads of other tests. So the test that cargo runs does not execute the body itself. It starts
+//! the test executable again, with the test's name as the filter, waits for that process, and prints its output.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

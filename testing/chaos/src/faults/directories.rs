@@ -17,13 +17,14 @@ use crate::clients::connect;
 use crate::cluster::RECOVERS_WITHIN;
 use crate::faults::{Faults, STOPS_WITHIN};
 
-/// Part of the health issue of a node whose directory was lost or rolled back.
+/// Text in the `trouble` field of a node's status if the node's data directory was lost or rolled back.
 const DATA_LOST_MESSAGE: &str = "has lost what it had";
-/// Part of the error that such a node reports if it was started with `--join`.
+/// Text in the error with which a node refuses to start if it has lost its data and was started with `--join`.
 const REJOIN_REFUSED_MESSAGE: &str = "A node that has lost its directory must not come back";
 /// Part of the error about another node's directory.
 const FOREIGN_DIRECTORY_MESSAGE: &str = "use the directory that was made for this node";
-/// The copy of a directory may contain up to this many entries that no node had applied yet.
+/// An upper bound on the number of log entries that a node has stored, but that no node has applied yet. A copy of a
+/// data directory may extend this far beyond the highest applied index.
 const IN_FLIGHT: u64 = 50;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -90,7 +91,8 @@ impl Faults<'_> {
         Ok(fs::rename(&aside, &other)?)
     }
 
-    /// Waits until a node has applied entries that it did not have when it started.
+    /// Waits until node `id` has applied log entries that were not on its disk when it started. Returns `false` if that
+    /// does not happen in time.
     fn applies_more(&mut self, id: usize) -> bool {
         let deadline = Instant::now() + RECOVERS_WITHIN;
         let mut had = None;
@@ -115,14 +117,14 @@ impl Faults<'_> {
         false
     }
 
-    /// Changes a setting a few times, to add entries to the first group's log. That group may own
-    /// no slots, and then receives no client writes.
+    /// Adds entries to the log of Raft group 1, by changing a setting a few times with `CONFIG SET`. Client writes are
+    /// not enough: group 1 stores the settings, but may own no hash slots.
     fn write_to_first_group(&self, id: usize) {
         let mut pipeline = redis::pipe();
         for micros in 1_000_000..1_000_010 {
             pipeline.cmd("CONFIG").arg(&["SET", "slowlog-log-slower-than"]).arg(micros);
         }
-        // The node may still be starting. The caller sees whether entries arrive.
+        // Ignore errors, because the node may still be starting. The caller checks whether the log has grown.
         _ = connect(self.cluster.client_addr(id)).and_then(|mut it| pipeline.exec(&mut it));
     }
 
@@ -132,7 +134,8 @@ impl Faults<'_> {
         self.cluster.start_node(victim)?;
         let deadline = Instant::now() + RECOVERS_WITHIN;
         while !self.reports_data_loss(victim) {
-            // A node that was started with `--join` first asks a member, and then refuses to start.
+            // A node that was started with `--join` contacts a member first, and then exits with an error. If it has
+            // exited without that error, start it again.
             if self.cluster.nodes.has_exited(victim) {
                 if self.log_contains(victim, REJOIN_REFUSED_MESSAGE) {
                     break;

@@ -38,9 +38,9 @@ impl Faults<'_> {
         Ok(())
     }
 
-    /// Repeats `oarlock member` with the arguments `what` until it succeeds, and returns whether it
-    /// did so in time. A fault is injected during the first attempt, and then healed. `new` is the
-    /// node that joins.
+    /// Runs `oarlock member` with the arguments `what`, and repeats the command until it succeeds. Returns `false` if
+    /// it does not succeed in time. A fault may be injected during the first attempt, after which all links are healed.
+    /// `new` is the node that the change adds, if any.
     pub(super) fn change(&mut self, what: &[&str], new: Option<usize>) -> anyhow::Result<bool> {
         let mut command = self.command(what)?;
         self.disturb(new)?;

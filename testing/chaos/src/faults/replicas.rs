@@ -8,8 +8,8 @@ use oarlock_shards::node::group_dirs;
 use crate::faults::Faults;
 use crate::groups::{await_healthy_groups, await_replacement};
 
-/// A node is removed only if at least this many other nodes remain, so that there is still a spare
-/// node.
+/// A node is removed only if at least this many other nodes remain. A group with three replicas then still has a spare
+/// node on which a lost replica can be rebuilt.
 const NODES_MIN: usize = 4;
 
 impl Faults<'_> {
@@ -23,7 +23,8 @@ impl Faults<'_> {
         false
     }
 
-    /// Restarts a node without the directories of some groups other than the first.
+    /// Deletes the directories of some Raft groups on one node, and restarts the node. The directory of group 1, which
+    /// holds the cluster's metadata, is never deleted.
     pub(super) fn lose_groups(&mut self) -> anyhow::Result<()> {
         let victim = self.random_node();
         self.cluster.nodes.kill(victim);

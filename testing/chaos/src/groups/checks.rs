@@ -1,5 +1,5 @@
-//! The conditions that the groups must reach without an operator's help. They are checked before
-//! data is destroyed, while a node stays down, and after the faults have ended.
+//! Checks that the cluster repairs its Raft groups and finishes its changes without an operator's help. The checks run
+//! at three points: before a fault destroys data, while a node is kept down, and after the faults have ended.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -50,17 +50,17 @@ pub(crate) fn await_healthy_groups(cluster: &Cluster) -> Result<(), String> {
         .map_err(|why| format!("UNHEALTHY: a group was not repaired: {why}"))
 }
 
-/// Returns the nodes that vote in `group`, an item in the output of `oarlock health`. Returns
-/// `None` if one of them is unhealthy.
+/// Returns the nodes that vote in `group`, or `None` if one of those voters is unhealthy. `group` is an element of the
+/// `groups` array in the output of `oarlock health --json`.
 fn healthy_voters(group: &Value) -> Option<BTreeSet<u64>> {
     let members = group["members"].as_array()?;
     let voters = members.iter().filter(|member| member["role"] != "Learner");
     voters.map(|voter| voter["node"].as_u64().filter(|_| voter["state"] == "sound")).collect()
 }
 
-/// Waits until only the first group still has a replica on the node `gone`. Nothing is required if
-/// there is no spare node. The caller must already have removed `gone` from the members of
-/// `cluster`.
+/// Waits until the replicas of the dead node `gone` have been rebuilt on other nodes. Group 1 is exempt, because it has
+/// a replica on every node. If there is no spare node to rebuild them on, the check passes immediately. The caller must
+/// already have removed `gone` from the members of `cluster`.
 pub(crate) fn await_replacement(cluster: &Cluster, gone: usize) -> Result<(), String> {
     eventually(|| {
         let (_, overview) = state_at(any_operator(cluster))?;
@@ -77,8 +77,8 @@ pub(crate) fn await_replacement(cluster: &Cluster, gone: usize) -> Result<(), St
     })
 }
 
-/// Checks that all pending changes finish, and that new changes work. Each group must then have
-/// `replicas` replicas, or one on every node if that is `None`.
+/// Checks that all pending group changes finish, and that the cluster can still make new ones. Afterwards each Raft
+/// group must have `replicas` replicas. If `replicas` is `None`, each group must have a replica on every node.
 pub(crate) fn check_healed(cluster: &Cluster, replicas: Option<u8>) -> Result<(), String> {
     let operator = any_operator(cluster);
     let stuck = |why| format!("STUCK: after the faults ended: {why}");
@@ -107,8 +107,8 @@ fn at_rest(operator: Operator<'_>) -> Result<(Report, Overview), String> {
     Ok((report, overview))
 }
 
-/// Checks that each group has the right number of voters, that they are healthy, and that they
-/// match the desired placement.
+/// Checks that each group has the right number of voters, that those voters are healthy, and that they are on the nodes
+/// that the cluster has chosen for the group (its desired placement).
 fn check_voters(
     cluster: &Cluster,
     overview: &Overview,

@@ -1,5 +1,6 @@
-//! Changes the groups during the faults, so that faults hit migrations, bootstraps and replica
-//! copies at every step. A change may be refused or withdrawn.
+//! Keeps adding and removing Raft groups and moving hash slots while faults are injected. The faults then hit slot
+//! migrations, group bootstraps and replica rebuilds at every stage. It is not a failure if a change is refused or
+//! cancelled.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -20,7 +21,7 @@ use super::operator::Operator;
 const GROUPS_MAX: usize = 4;
 /// One change in this many is cancelled.
 const CHANGES_PER_CANCEL: u32 = 4;
-/// One change in this many gives the groups another number of replicas.
+/// On average, one in this many changes sets a different number of replicas per group.
 const CHANGES_PER_RESIZE: u32 = 6;
 
 /// Sets the number of replicas per group in a new cluster, and distributes its slots over two
@@ -31,8 +32,8 @@ pub(crate) fn place(operator: Operator<'_>, replicas: u8) -> Result<(), String> 
     operator.group("add")
 }
 
-/// Changes the groups until `stop` is set, and writes each command with its result to `log`. Returns how
-/// often each subcommand has succeeded.
+/// Runs random `oarlock group` commands until `stop` is set, and writes each command with its result to `log`. Returns
+/// the number of successes for each subcommand.
 pub(crate) fn churn(
     program: &Program,
     nodes: &[SocketAddr],

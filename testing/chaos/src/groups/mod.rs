@@ -9,5 +9,5 @@ pub(crate) use checks::{await_healthy_groups, await_replacement, check_healed};
 pub(crate) use churn::{churn, place};
 pub(crate) use operator::Operator;
 
-/// A group with fewer replicas has no majority once one of them is lost.
+/// The fewest replicas with which a group still has a majority after it loses one of them.
 pub(crate) const REPLICAS_MIN: usize = 3;

@@ -12,7 +12,8 @@ use oarlock_shards::node::{
 
 use crate::clients::CALL_TIMEOUT;
 
-/// A command that waits for its change is killed after this time. The change continues.
+/// The timeout for an `oarlock group` command, which waits until its change is complete. The command is killed after
+/// this time, but the cluster continues the change.
 const TIMEOUT_SECONDS: &str = "30";
 
 /// An operator who sends all commands to the client address `node`.

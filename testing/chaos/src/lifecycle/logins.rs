@@ -33,7 +33,8 @@ pub(super) fn issue(name: &str, nodes: &[SocketAddr]) -> anyhow::Result<[String;
 /// The credentials that the writers currently use.
 pub(super) struct Logins {
     dir: PathBuf,
-    /// A writer holds this for reading during each call. The number counts the changes.
+    /// The number of credential changes so far, and the current credentials. A writer holds the read lock during each
+    /// call, so a change waits for the calls in flight.
     current: RwLock<(u64, Login)>,
 }
 

@@ -60,7 +60,8 @@ impl Machines {
         self.cluster.addrs(machine).peer
     }
 
-    /// Writes the addresses of `machines` to the members file, which stands in for DNS.
+    /// Writes the addresses of `machines` to the members file. The nodes discover each other through this file, as they
+    /// would through a DNS name.
     pub(super) fn list(&self, machines: &[usize]) -> anyhow::Result<()> {
         let lines: Vec<_> = machines.iter().map(|&it| self.peer_addr(it).to_string()).collect();
         self.replace("members", &lines.join("\n"))
@@ -88,10 +89,12 @@ impl Machines {
 
         let mut command = self.program.command();
         command.args(COMMAND_LINE.split_whitespace()).current_dir(home);
-        // The host owns all five addresses, so a node cannot detect which one is its own.
+        // Tell the node its address. All five addresses belong to this host, so the node cannot detect which one is its
+        // own.
         let peer_addr = self.peer_addr(machine);
         command.env("OARLOCK_PEER_ADDR", peer_addr.to_string());
-        // With a second address for TLS, the client address takes both plaintext and TLS.
+        // Give the node a separate TLS address. Its ordinary client address then accepts both plaintext and TLS
+        // connections.
         let tls_addr = SocketAddr::new(peer_addr.ip(), peer_addr.port() - 1);
         command.env("OARLOCK_TLS_ADDR", tls_addr.to_string());
         self.cluster.start(machine, command)
@@ -131,8 +134,8 @@ impl Machines {
         let nodes = Vec::from_iter(nodes);
         ensure!(views.iter().eq([&nodes]), "the nodes {nodes:?} see the members {views:?}");
 
-        // Removing a retired node again changes nothing, and succeeds once all groups have removed
-        // it.
+        // Wait until a node that has left the cluster has also left every Raft group. Repeating `member remove` for
+        // that node changes nothing, and succeeds only when all groups have removed it.
         if let Some((machine, node)) = retired {
             self.cluster
                 .ask(machine, &["member", "remove", &node.to_string(), "--timeout", "1"])?;

@@ -141,8 +141,8 @@ impl Steps<'_> {
         Ok(format!("{first:?} {replaced:?} {grown:?} {shrunk:?}"))
     }
 
-    /// Writes `listed` to the members file, and starts those machines, except for the first
-    /// `running`, which are already up. Then kills and restarts a random one.
+    /// Writes the machines `listed` to the members file, and starts them. The first `running` machines of the list are
+    /// already up, and are not started again. Then kills and restarts a random machine.
     fn start(&mut self, listed: &[usize], running: usize) -> anyhow::Result<Vec<u64>> {
         self.machines.list(listed)?;
         for &machine in &listed[running..] {
@@ -157,7 +157,8 @@ impl Steps<'_> {
         self.machines.wait_until_settled()
     }
 
-    /// Wipes `machine`. In half of the runs, it is wiped again while it rejoins.
+    /// Deletes the data directory of `machine`, so that its node must rejoin the cluster. In half of the runs, the
+    /// directory is deleted a second time during the rejoin.
     fn wipe(&mut self, machine: usize) -> anyhow::Result<Vec<u64>> {
         for _ in 0..self.rng.u32(1..=2) {
             self.pause();
@@ -201,7 +202,8 @@ impl Steps<'_> {
         self.machines.wait_until_settled()
     }
 
-    /// Half of the pauses are short, so that kills also hit a node early in its startup.
+    /// Sleeps for a random time. Half of the sleeps are short, so that a kill that follows can hit a node early in its
+    /// startup.
     fn pause(&mut self) {
         let longest_ms = if self.rng.bool() { 150 } else { 1500 };
         thread::sleep(Duration::from_millis(self.rng.u64(..longest_ms)));

@@ -1,9 +1,9 @@
 //! Chooses the kind of network, and restarts this program in new namespaces if necessary.
 //!
-//! To give nodes their own namespaces, the campaign itself runs in two new ones. Its network
-//! namespace holds the switch between the nodes, and its mount namespace holds the files that name
-//! the nodes' namespaces. Without root, a user namespace encloses both. The machine's own network
-//! is not touched, and everything disappears when the last process exits.
+//! To give each node a namespace, the campaign process must itself run in a new network namespace and a new mount
+//! namespace. That network namespace holds the bridge that connects the nodes. The mount namespace holds the bind
+//! mounts that keep the nodes' namespaces alive. Without root, both are created inside a new user namespace. The
+//! machine's own network is not touched, and everything disappears when the last process exits.
 
 use std::env;
 use std::fs;
@@ -34,8 +34,8 @@ const PROGRAMS: [(&str, &str); 7] = [
 pub enum Start {
     /// In this process, on this network.
     Here(Network),
-    /// In new namespaces. The command runs this program again; the caller adds the arguments. The
-    /// new process calls [`choose`] again.
+    /// The campaign must run in new namespaces. The command starts this program again inside them, and the caller adds
+    /// the arguments. The new process calls [`choose`] again.
     Again(Command),
 }
 

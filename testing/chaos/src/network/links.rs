@@ -10,7 +10,7 @@ pub(super) const CLIENT_PORT: u16 = 7001;
 /// The port on which every node listens for other nodes.
 pub(super) const PEER_PORT: u16 = 7101;
 
-/// The links of a cluster. A link is a direction: (from, to).
+/// The network links of a cluster. A link is one direction between two nodes, written as the pair `(from, to)`.
 pub(crate) trait Links {
     /// Where a node listens for clients, who always reach it.
     fn client_addr(&self, id: usize) -> SocketAddr;
@@ -21,8 +21,8 @@ pub(crate) trait Links {
     /// The address to which node `from` connects in order to reach node `to`.
     fn address(&self, from: usize, to: usize) -> SocketAddr;
 
-    /// A command that runs `program` in the network of node `id`. Wrappers use `exec`, so the
-    /// child's process id is that of `program`.
+    /// Builds a command that runs `program` in the network of node `id`. Any wrapper program in the command uses
+    /// `exec`, so a signal to the child's process id reaches `program` itself.
     fn launch(&self, id: usize, program: &Path) -> Command;
 
     /// Cuts these links.

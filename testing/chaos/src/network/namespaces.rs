@@ -3,12 +3,12 @@
 //! The switch is a bridge in this process's namespace, where the clients run too (see `choose.rs`).
 //! All MAC addresses are fixed and entered in the neighbour tables, so there is no ARP.
 //!
-//! A cut changes one node's neighbour entry for another to a MAC address that does not exist.
-//! Frames then leave and vanish, and neither end is told; a black-hole route would tell the sender
-//! at once. The opposite direction still carries data, but its acknowledgements are lost.
+//! To cut the link from node A to node B, A's neighbour entry for B is set to a MAC address that does not exist. A's
+//! frames are then sent and silently lost. A black-hole route would not do, because the sender would get an error at
+//! once. Data from B to A still arrives, but A's TCP acknowledgements for that data are lost.
 //!
-//! A slow link has a low bandwidth: a full frame takes the requested delay, other frames queue
-//! behind it, and a full queue drops frames.
+//! A slow link is made by limiting its bandwidth, so that sending one full-size Ethernet frame takes the requested
+//! delay. Other frames queue behind that frame, and are dropped when the queue is full.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -31,7 +31,7 @@ use super::tools::{run, run_all};
 const FRAME_BITS: u32 = 1514 * 8;
 /// The length of a slow link's queue.
 const QUEUE_FRAMES: u32 = 16;
-/// The node number that gives the switch, and so the clients, an address.
+/// The node number from which the switch's own address is derived. The clients connect from that address.
 const SWITCH: usize = 254;
 
 /// The namespaces of a cluster. Dropping this removes them.
@@ -106,7 +106,8 @@ impl Namespaces {
 
     /// The `ip` commands that configure a node's end of its link.
     fn link_setup(&self, id: usize) -> String {
-        // Segmentation offload is off, since one oversized packet would pass a slow link at once.
+        // Turn segmentation offload off (`gso_max_segs 1`). Otherwise the kernel would send many TCP segments as one
+        // oversized packet, which would pass a slow link without the intended delay.
         let own = format!(
             "link set lo up\nlink set dev eth0 gso_max_segs 1\n\
              addr add {}/24 dev eth0\nlink set eth0 up\n",
@@ -252,7 +253,8 @@ fn at_switch(input: String) -> anyhow::Result<()> {
     run_all(vec![(ip, input)])
 }
 
-/// Groups `links` by sender, and joins the commands that `line` gives for each receiver.
+/// Groups `links` by their sending node. For each sender, calls `line` once per receiver, and concatenates the commands
+/// that it returns.
 fn by_sender(
     links: impl Iterator<Item = (usize, usize)>,
     line: impl Fn(usize) -> String,
@@ -279,7 +281,7 @@ fn node_address(id: usize) -> Ipv4Addr {
     Ipv4Addr::new(192, 0, 2, u8::try_from(id).expect("there are few nodes"))
 }
 
-/// The MAC address of node `id`. No interface has that of number 0.
+/// The MAC address of node `id`. There is no node 0, so the address for `id` 0 belongs to no interface.
 fn hardware_address(id: usize) -> String {
     format!("02:00:c0:00:02:{id:02x}")
 }

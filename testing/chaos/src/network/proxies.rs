@@ -1,8 +1,9 @@
 //! A TCP proxy for each ordered pair of nodes, through which the first connects to the second.
 //!
-//! A link is one direction. A connection from node 1 to node 2 carries requests over the link 1 → 2
-//! and replies over 2 → 1, so a cut holds back one of the two. Held-back bytes are delivered when
-//! the link is healed, as TCP's retransmissions would be. A reset closes connections.
+//! A link is one direction between two nodes. A connection from node 1 to node 2 carries requests over the link 1 → 2
+//! and replies over the link 2 → 1. Cutting one link therefore holds back either the requests or the replies. The
+//! held-back bytes are delivered when the link is healed, as TCP's retransmissions would be. The reset fault closes
+//! connections instead.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -104,9 +105,9 @@ impl Drop for Proxies {
     }
 }
 
-/// Loopback addresses that are derived from the process id, so that fixed port numbers do not
-/// collide with other processes. Each cluster in this process adds its own offset to the ports, so
-/// several clusters can run at once.
+/// Assigns the loopback addresses and ports of one cluster. The IP addresses are derived from the process id, so that
+/// fixed port numbers do not collide with those of other processes. The field is an offset that is added to the ports.
+/// It differs for each cluster in this process, so several clusters can run at once.
 #[derive(Clone, Copy)]
 struct Loopback(u16);
 

@@ -51,7 +51,8 @@ pub(super) fn cut_one_way(
     for (open_from, open_to) in [(to, from), (from, third), (third, to), (to, third)] {
         sockets.send(open_from, open_to, b"not cut")?;
     }
-    // Links keep order, so a datagram that had passed the cut would arrive before the later ones.
+    // Each node must receive only the datagrams that were sent over working links. Datagrams arrive in order, so one
+    // that had crossed the cut link would be received first.
     let expected = [(to, 1), (from, 1), (third, 2)];
     for (node, count) in expected {
         for _ in 0..count {

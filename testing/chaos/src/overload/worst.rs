@@ -29,7 +29,8 @@ const TAGS: [&str; 4] = ["{b}", "{c}", "{d}", "{a}"];
 /// How many keys of each tag have large values.
 const LARGE_KEYS: u32 = 96;
 
-/// How many elements each of the prepared collections has, and how many one command adds.
+/// The number of elements in each of the large collections that `prepare` creates. `ELEMENTS_PER_COMMAND` is the number
+/// of elements that one command adds.
 const ELEMENTS: usize = 1_000_000;
 const ELEMENTS_PER_COMMAND: usize = 20_000;
 
@@ -41,7 +42,7 @@ const SCRIPTS: [&str; 4] = [
     "local v, t = string.rep('x', 4e6), {} for i = 1, 11 do t[i] = v end return t",
 ];
 
-/// Scripts that read a long collection, and that change one again and again.
+/// Scripts that read a large collection, or that modify a collection many times in a loop.
 const COLLECTION_SCRIPTS: [&str; 3] = [
     "return #redis.call('lrange', KEYS[1] .. 'list', 0, -1)",
     "return redis.call('smembers', KEYS[1] .. 'set')",

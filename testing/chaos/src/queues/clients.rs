@@ -20,8 +20,8 @@ use crate::record::CallResult;
 pub(super) const CREATE_GROUP: &str = "XGROUP CREATE stream workers 0 MKSTREAM";
 /// The share of a producer's calls that publish a message.
 const PUBLISH_PERCENT: u32 = 25;
-/// Jobs for the queues that workers pop are pushed in bursts of up to this size. That keeps the
-/// workers busy, so that a kill often hits a pop between its commit and its reply.
+/// The maximum number of jobs that a producer pushes in one burst, to a queue from which workers pop. Bursts keep the
+/// workers busy, so a node is often killed after a pop has been committed but before its reply is sent.
 const BURST_MAX: usize = 12;
 /// A client moves to a random node after about this many calls. Otherwise all clients would gather
 /// at the nodes that have had no fault yet.

@@ -1,9 +1,9 @@
 //! A client connection that never discards a reply once TCP has acknowledged it.
 //!
-//! A node treats a popped job as delivered when TCP has acknowledged the reply. If a client timed
-//! out and then simply closed its socket, it could discard a reply that arrived in between, and
-//! would lose the job through its own fault. This connection therefore shuts its socket down first,
-//! and then reads whatever has arrived.
+//! A node treats a popped job as delivered once the client's TCP stack has acknowledged the reply. Suppose that a
+//! client times out, and the reply arrives just before the client closes its socket. The client would then lose the job
+//! through its own fault. To avoid that, this connection shuts its socket down first, and then reads whatever has
+//! arrived.
 
 use std::io::{self, Read, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};

@@ -4,8 +4,9 @@ use std::fmt;
 
 /// Every job begins with this.
 const MARK: &str = "job-";
-/// The padded lengths of jobs, used in rotation. The last is too long to be stored inline in a
-/// collection's chunk.
+/// The lengths to which successive jobs are padded, in rotation. The store keeps short elements inside the chunks
+/// (blocks of elements) of a collection. The last length is too long for that, so it tests elements that are stored
+/// separately.
 const JOB_BYTES: [usize; 5] = [0, 0, 100, 300, 1500];
 
 /// One way to implement a job queue. Each uses its own key.
@@ -24,8 +25,8 @@ pub(super) enum Queue {
 impl Queue {
     pub(super) const ALL: [Self; 4] = [Self::List, Self::SortedSet, Self::MovedList, Self::Stream];
 
-    /// Whether a job stays in the store while a worker has it. The store must then deliver it only
-    /// once.
+    /// Whether this kind of queue keeps a job in the store while a worker processes it, in a second list or as a
+    /// pending stream entry. The store must deliver the jobs of such a queue only once.
     pub(super) fn keeps_taken_jobs(self) -> bool {
         matches!(self, Self::MovedList | Self::Stream)
     }

@@ -150,16 +150,16 @@ impl Queues {
         QueueCounts { jobs, messages_received }
     }
 
-    /// Waits until no acknowledged job is missing. This can take a while, because a job whose reply
-    /// was lost returns to its queue only after 10 s. Returns whether the store has ever replied
-    /// with its list of jobs in progress.
+    /// Waits until every job whose push was acknowledged has reached a worker, or is listed by the store as in
+    /// progress. This can take a while: if the reply to a pop is lost, the job returns to its queue only after 10 s.
+    /// Returns whether at least one query for the jobs in progress got a reply.
     fn wait_for_missing_jobs(&mut self, limit: Duration) -> bool {
         let deadline = Instant::now() + limit;
         let mut client = self.client();
         let mut has_answer = false;
         while Instant::now() < deadline {
-            // Copy the finished jobs before the query. A job that finishes later may legitimately
-            // still appear in the reply.
+            // Copy the set of finished jobs before asking the store which jobs are in progress. A job that finishes
+            // after this point may legitimately still appear in the store's reply.
             let done = self.shared.jobs.lock().done();
             let Some(held) = client.read_held_jobs() else { continue };
             has_answer = true;

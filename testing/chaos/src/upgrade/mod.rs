@@ -1,9 +1,9 @@
 //! Tests a rolling upgrade from the real program of an earlier release, under load and including a
 //! downgrade.
 //!
-//! Each version takes a turn as leader, and sends a snapshot to the other version. The run fails if
-//! a client gets an error outside a failover, an acknowledged write is missing, two nodes have
-//! different states, or the feature level is raised too early or not at all.
+//! The old and the new version each lead the cluster for a while, and each sends a snapshot to a node that runs the
+//! other version. The run fails if a client gets an error outside a failover, an acknowledged write is missing, two
+//! nodes have different states, or the feature level is raised too early or not at all.
 
 mod nodes;
 mod states;
@@ -18,8 +18,8 @@ use crate::scenario::{self, Scenario};
 use nodes::{Build, IDS, Nodes};
 use writers::{EXPIRED_AFTER, Load, WRITERS, Writer};
 
-/// The maximum number of attempts to back up all nodes without any of them taking a snapshot in
-/// between.
+/// The nodes' states are compared by backing up each node. If a node takes a snapshot between those backups, they may
+/// not be comparable. This is the maximum number of attempts.
 const COMPARISONS_MAX: usize = 3;
 
 /// The parameters of a rolling upgrade of three nodes.
@@ -126,14 +126,15 @@ impl Steps<'_> {
 
     /// Checks that all groups are at `level`, and that all nodes have the same state.
     fn check(&mut self, level: u64) -> anyhow::Result<()> {
-        // Afterwards, each snapshot holds the result of its own version applying the latest
-        // entries.
+        // Wait until every node has taken a new snapshot. Each snapshot then holds a state that the node's own version
+        // has computed, so the comparison can reveal differences between the versions.
         self.nodes.wait_for_snapshots()?;
         self.nodes.check_level(level)?;
 
         for _ in 0..COMPARISONS_MAX {
             let backups = self.load.paused(|| {
-                // Each key that expires adds a log entry, which may trigger another snapshot.
+                // Let the keys with a short TTL expire before the backups. Each expiry adds a log entry, which could
+                // trigger a snapshot between two backups.
                 thread::sleep(EXPIRED_AFTER);
                 self.nodes.back_up_each()
             })?;

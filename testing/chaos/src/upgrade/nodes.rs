@@ -18,11 +18,12 @@ pub(super) const IDS: [usize; 3] = [1, 2, 3];
 const PATIENCE: Duration = Duration::from_secs(120);
 const POLLING: Polling = Polling::within(PATIENCE).every(Duration::from_millis(50));
 
-/// With this limit, a node takes about one snapshot per second under load, and rarely one from
-/// clock ticks alone.
+/// The log size at which a node takes a snapshot. With this value, a node takes about one snapshot per second under
+/// load. An idle node rarely takes one, although its log still grows by the entries that advance the replicated clock.
 const SNAPSHOT_LOG_BYTES: usize = 256 << 10;
 
-/// A leader may retain this much of the log before its snapshot, for a follower that is down.
+/// The most log that a leader may keep although its snapshot covers those entries. A leader keeps them so that a
+/// follower that is down can catch up without a snapshot.
 const KEPT_LOG_BYTES_MAX: usize = 3 * SNAPSHOT_LOG_BYTES;
 
 /// With two groups, these keys are in different groups.
@@ -32,7 +33,8 @@ const PROBE_KEYS: [&str; 2] = ["{a}probe", "{b}probe"];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Build {
     Old,
-    /// The new program with `--hold-level` set to the feature level of the old one.
+    /// The new program, with `--hold-level` set to the old program's feature level. That keeps the cluster from raising
+    /// its level, so a downgrade is still possible.
     Holding,
     New,
 }
@@ -158,7 +160,8 @@ impl Nodes {
         self.cluster.log(id).text().matches(" installs ").count() as u64
     }
 
-    /// Waits until node `id` has received a snapshot for each group, beyond the count `before`.
+    /// Waits until node `id` has installed a snapshot from the leader of each group. `before` is the node's count of
+    /// installed snapshots before this step.
     pub(super) fn wait_for_installs(&mut self, id: usize, before: u64) -> anyhow::Result<()> {
         self.wait_for("the node receives snapshots", |nodes| {
             Ok(nodes.snapshots_installed(id) >= before + nodes.groups)

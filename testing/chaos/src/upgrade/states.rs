@@ -11,11 +11,11 @@ use oarlock_storage::inspect::Salvage;
 /// The snapshot and the log of each group of one node.
 type Groups = BTreeMap<GroupId, Salvage>;
 
-/// Checks that all `backups` hold the same state, and returns its length in bytes. Returns `None`
-/// if they cannot be compared, because one has a snapshot beyond the end of another's log.
+/// Checks that all `backups` hold the same state, and returns its length in bytes. Returns `None` if they cannot be
+/// compared, because the snapshot in one backup is newer than the last log entry in another backup.
 ///
-/// A clock tick may add a log entry between two backups. So each log is applied only as far as the
-/// shortest log of its group reaches.
+/// The backups' logs may differ in length, because even an idle leader appends entries that advance the replicated
+/// clock. So each group's log is applied only up to the last index that all backups contain.
 pub(super) fn check_equal(backups: &[PathBuf]) -> anyhow::Result<Option<usize>> {
     let nodes: Vec<Groups> = backups.iter().map(|dir| read(dir)).collect::<Result<_, _>>()?;
 
@@ -48,7 +48,8 @@ fn read(dir: &Path) -> anyhow::Result<Groups> {
     dirs.map(|(group, dir)| Ok((group, Salvage::read(&dir)?))).collect()
 }
 
-/// The keys of all groups as one snapshot, with each group's log applied up to its index in `ends`.
+/// Rebuilds the state in one node's backup, and returns the keys of all its groups encoded as one snapshot. Each
+/// group's log is applied up to the index that `ends` gives for that group.
 fn state_at(node: &Groups, ends: &BTreeMap<GroupId, u64>) -> anyhow::Result<Vec<u8>> {
     let mut groups = Vec::new();
     for (&group, Salvage { snapshot, entries, .. }) in node {

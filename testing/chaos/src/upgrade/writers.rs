@@ -26,8 +26,8 @@ pub(super) const EXPIRED_AFTER: Duration = Duration::from_millis(2 * SHORT_TTL_M
 /// Each call overwrites a value of this length, which makes the log grow faster than the state.
 const FILLER_BYTES: usize = 1000;
 
-/// Counts its calls. It also stores what is likely to differ between versions: the text of numbers and
-/// of errors.
+/// The writers' script, which increments a counter and returns it. It also stores formatted numbers and error messages,
+/// because those are likely to differ between two versions of the program.
 const SCRIPT: &str = "\
     local count = redis.call('INCR', KEYS[1]) \
     local unknown = redis.pcall('HSET', KEYS[2], 'field', count) \
@@ -79,7 +79,8 @@ pub(super) struct Writer {
     written: Vec<(String, Option<u64>)>,
     /// The count that the script last returned.
     count: u64,
-    /// The number of script calls since then that may have incremented the count.
+    /// The number of script calls with an unknown outcome since `count` was last returned. Each of them may have
+    /// incremented the counter.
     uncertain_counts: u64,
     failover_errors: usize,
     failures: Vec<String>,
@@ -160,7 +161,8 @@ impl Writer {
             Err(error) => error,
         };
 
-        // A connection may have been closed in a failover that ended while this writer slept.
+        // An error is acceptable only if it overlaps a failover. For an I/O error, consider the whole time since the
+        // last reply: the connection may have been closed by a failover that ended while this writer slept.
         let since = if error.is_io_error() { answered_in } else { epoch };
         let was_calm = since.is_multiple_of(2) && since == load.epoch.load(Ordering::SeqCst);
         let is_of_failover =

@@ -1,5 +1,5 @@
-//! Gives libFuzzer the target that `OARLOCK_FUZZ_TARGET` names. One program serves all targets, because
-//! linking with the sanitizer is slow.
+//! The libFuzzer entry point. It runs the fuzz target that the environment variable `OARLOCK_FUZZ_TARGET` names. One
+//! program serves all targets, because linking with the sanitizer is slow.
 
 #![no_main]
 

@@ -1,5 +1,5 @@
-//! Writes the seeds of each target into a folder of the target's name, below the working directory, and
-//! prints the names.
+//! Writes the seeds (valid example inputs) of every fuzz target, and prints the targets' names. Each target gets a
+//! folder with its name in the working directory.
 
 use std::{fs, io};
 

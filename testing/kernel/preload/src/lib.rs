@@ -1,7 +1,9 @@
 //! Runs unchanged programs as simulated child processes of a test.
 //!
-//! Cargo builds this crate in two forms. The test links the Rust library, which keeps the kernel's state in shared
-//! memory. A child preloads the shared library by [`environment`], and so gets a second copy of the kernel's code.
+//! Cargo builds this crate both as a Rust library and as a shared library. The test links the Rust library, which keeps
+//! the simulated kernel's state in shared memory. A child process is started with the variables of [`environment`],
+//! which make it preload the shared library. The child thus has its own copy of the kernel's code, and works on the
+//! same state.
 
 use std::env;
 
@@ -18,7 +20,9 @@ static ALLOCATOR: SharingAllocator = SharingAllocator;
 #[unsafe(link_section = ".init_array")]
 static BEFORE_MAIN: extern "C" fn() = join_run_of_parent;
 
-/// This also runs in the test itself, which links the library instead of preloading it.
+/// Runs before `main`, and attaches a child process to its parent's simulation. The test itself also runs this
+/// function, because it links the library. The function does nothing there, since `LD_PRELOAD` does not name the
+/// library.
 extern "C" fn join_run_of_parent() {
     if env::var_os("LD_PRELOAD").is_some_and(|library| library == PRELOAD_LIBRARY) {
         oarlock_kernel::join_run_of_parent();
@@ -27,8 +31,8 @@ extern "C" fn join_run_of_parent() {
 
 /// The environment variables that make a child process part of the run.
 ///
-/// Cargo puts the library into the folder of the test executables. `LD_PRELOAD` has only its name, because that variable
-/// cannot hold a path with a space.
+/// Cargo puts the shared library into the folder of the test executables. `LD_PRELOAD` contains only the library's file
+/// name and not its path, because that variable cannot hold a path with a space.
 pub fn environment() -> [(&'static str, String); 2] {
     let mut folder = env::current_exe().expect("Linux names the running executable");
     folder.pop();

@@ -4,8 +4,9 @@
 //! replaces the same functions of the C library in the child, and [joins](join_run_of_parent) the run before `main`
 //! begins. Any other child runs in real time.
 //!
-//! A process can exit, or be killed, while it has the turn, which would block the run forever. So for each child, a
-//! real thread in its parent waits for the exit, removes the child from the kernel, and passes the turn on.
+//! Only one process of a simulation runs at a time, and that process is said to have the *turn*. If a process exited or
+//! was killed while it had the turn, the simulation would block forever. So for each child, a real thread in its parent
+//! waits for the exit, removes the child from the simulated kernel, and passes the turn on.
 //!
 //! A simulated child is killed when its parent exits. It can start programs with `posix_spawn`, or replace itself with
 //! `exec`, but it must not `fork`. The standard library's `Command` forks for `pre_exec`, and before glibc 2.29 also
@@ -29,12 +30,12 @@ pub const PRELOAD_LIBRARY: &str = "liboarlock_kernel_preload.so";
 
 /// The virtual time that a program takes to start.
 ///
-/// Without it, a test that polls with a tool would start more processes per virtual second than it does per real
-/// second.
+/// The virtual time that a child process takes to start. If starting took no time, a test that polls by running a tool
+/// in a loop would start far more processes than it does in real time.
 const LOAD_TIME: Duration = Duration::from_millis(50);
 
-/// Makes this process part of its parent's run, and returns at its first turn. The preloaded library calls this before
-/// `main`. It panics if the parent is not simulated.
+/// Attaches this process to its parent's simulation, and returns when the scheduler first lets this process run. The
+/// preloaded library calls this before `main`. It panics if the parent is not simulated.
 pub fn join_run_of_parent() {
     let kernel = shared_memory::inherited_kernel();
     // SAFETY: the call takes no pointer.
@@ -43,7 +44,8 @@ pub fn join_run_of_parent() {
 
     let mut locked = LockedKernel::of(kernel);
     let process = locked.processes.with_real_pid(real_pid()).expect("the parent has added it");
-    // After an `exec`, the kernel still has the threads and the sockets of the earlier program.
+    // If this process has just called `exec`, the simulated kernel still has the threads and sockets of the previous
+    // program. Remove them.
     locked.remove_threads_and_descriptors(process);
 
     let context = Context::of_first_thread();
@@ -72,14 +74,16 @@ unsafe fn preloads_kernel(environment: *const *mut c_char) -> bool {
 
 /// Pins this real thread, and the processes that it starts, to one CPU.
 ///
-/// Only one of them runs at a time anyway, and waking a process on another CPU takes several times as long.
+/// Only one process of a simulation runs at a time, so more CPUs would not help. Waking a process on another CPU also
+/// takes several times as long as waking it on the same one.
 ///
-/// It also sets the policy `SCHED_BATCH`. By default Linux would often switch to the woken process immediately, and
-/// later switch back only to let the first one go to sleep.
+/// This also sets the scheduling policy `SCHED_BATCH`. Under the default policy, Linux often preempts a process as soon
+/// as it wakes another. Linux must then switch back later, only so that the first process can go to sleep.
 fn take_turns_on_this_processor() {
     // SAFETY: a set of zeros is valid, and the size is that of the set. If a call fails, runs are only slower.
     unsafe {
-        // `sched_getcpu` would report the processor of the real thread that has lent this context.
+        // Use the raw system call. `sched_getcpu` reads a thread-local value, which here belongs to the sleeping real
+        // thread that was created for this simulated thread (see `context.rs`).
         let mut processor = 0_u32;
         libc::syscall(libc::SYS_getcpu, &raw mut processor, 0_usize, 0_usize);
         let mut set: cpu_set_t = std::mem::zeroed();
@@ -106,7 +110,8 @@ fn start_watching(watched: Watched) {
     extern "C" fn watch(watched: *mut c_void) -> *mut c_void {
         // SAFETY: `start_watching` has given up this box.
         let Watched { kernel, child, real_pid } = *unsafe { Box::from_raw(watched.cast()) };
-        // SAFETY: a `siginfo_t` of zeros is valid. The flags leave the exit status for the simulated `waitpid`.
+        // SAFETY: a `siginfo_t` of zeros is valid. The flags do not reap the child, so the simulated `waitpid` can
+        // still get its exit status.
         let wait = || unsafe {
             let flags = libc::WEXITED | libc::WNOWAIT;
             checked(libc::waitid(
@@ -118,7 +123,8 @@ fn start_watching(watched: Watched) {
         };
         while wait() == Err(libc::EINTR) {}
 
-        // A process that was killed from outside the run gets the turn later.
+        // Wait until the scheduler passes the turn to the dead child, and act in its place. A child that was killed
+        // from outside the simulation did not have the turn when it died.
         wait_for_turn(real_pid);
         let mut kernel = LockedKernel::of(kernel);
         kernel.processes.real_pids_below(child).into_iter().for_each(wait_for_exit);
@@ -134,7 +140,7 @@ fn start_watching(watched: Watched) {
 
     let mut thread = 0;
     let watched = Box::into_raw(Box::new(watched)).cast();
-    // SAFETY: the pointers are valid. Within a call this is the real function.
+    // SAFETY: the pointers are valid. Inside a simulated system call, this name refers to the C library's own function.
     unsafe {
         let error = libc::pthread_create(&raw mut thread, std::ptr::null(), watch, watched);
         assert_eq!(error, 0, "the machine has no room for a thread");
@@ -158,8 +164,8 @@ fn wait_for_exit(real_pid: pid_t) {
 
 /// Briefly gives another process the turn, so that it can join the run, handle a signal or die.
 ///
-/// None of its simulated threads runs in that time: it sees that the running thread is still the caller, and gives the
-/// turn back.
+/// No simulated thread of the other process runs in that time. That process sees that the scheduler's running thread is
+/// still the caller, and so returns the turn immediately.
 fn lend_turn(to_real_pid: pid_t) {
     pass_turn(to_real_pid);
     wait_for_turn(real_pid());
@@ -174,7 +180,8 @@ fn send_signal(call: &Call, process: ProcessId, signal: c_int) {
         libc::SIGCONT => _ = kernel.scheduler.stopped.remove(&process),
         _ => {
             drop(kernel);
-            // SAFETY: the call takes no pointer. Within a call this is the real function.
+            // SAFETY: the call takes no pointer. Inside a simulated system call, this name refers to the C library's
+            // own function.
             unsafe { kill(real_pid, signal) };
             lend_turn(real_pid);
             // A handler usually writes to a pipe.
@@ -237,7 +244,8 @@ replace! {
         }
 
         let real_pid = call.kernel().processes.get(child).real_pid;
-        // SAFETY: see the parent module. Within a call this is the real function.
+        // SAFETY: see the parent module. Inside a simulated system call, this name refers to the C library's own
+        // function.
         checked(unsafe { waitpid(real_pid, status, 0) }).map(|_| pid)
     }
 

@@ -1,9 +1,10 @@
 //! [`Context`]: switches between simulated threads in user space.
 //!
 //! Each simulated thread is created as a real thread, so that it has a stack and thread-local variables as usual. That
-//! real thread then *lends* its registers, and sleeps on a small spare stack. One real thread of each process runs all
-//! lent contexts in turn. A switch loads the next context's registers and its thread pointer, through which it finds its
-//! thread-local variables. That is many times faster than a switch by Linux's scheduler.
+//! real thread then *lends* its context: it saves its registers for another thread to load, and sleeps on a small spare
+//! stack. In each process, a single real thread runs all the lent contexts, one at a time. To switch, it loads the next
+//! context's registers and thread pointer. The thread pointer is the register through which code finds its thread-local
+//! variables. Such a switch is many times faster than one by Linux's scheduler.
 //!
 //! When a simulated thread has finished, its real thread takes the registers back and exits.
 //!
@@ -19,19 +20,23 @@ use libc::{pthread_barrier_t, ucontext_t};
 /// The spare stack only holds a call of `pthread_barrier_wait`.
 const SPARE_STACK_BYTES: usize = 32 << 10;
 
+/// The saved registers and the bookkeeping of one simulated thread.
+///
 /// This is allocated by [`System`], not by the program's global allocator. The real thread frees it after the simulated
-/// thread has finished, at a moment that Linux chooses, so a test that measures its heap would get a random result.
+/// thread has finished, at a moment that Linux chooses. With the global allocator, a test that measures its heap would
+/// therefore get a random result.
 struct State {
     registers: ucontext_t,
     thread_pointer: usize,
     /// Linux's id of the real thread that owns the context.
     real_thread: libc::pid_t,
-    /// The owning real thread synchronises with the running thread here twice: after lending its context, and to get it
-    /// back.
+    /// Synchronises the real thread that owns this context with the real thread that runs all contexts. They meet here
+    /// twice: when the owner has lent the context, and when the owner takes it back.
     barrier: pthread_barrier_t,
     spare_stack: MaybeUninit<[u8; SPARE_STACK_BYTES]>,
-    /// The finished thread that has switched to this one. Its real thread may resume only after that switch has saved
-    /// its registers, so this thread releases it.
+    /// A simulated thread that has finished, and whose last switch was to this context. The finished thread's real
+    /// thread may resume only after that switch has saved the registers. So the thread that was switched to is the one
+    /// that releases it.
     finished: Option<Context>,
 }
 
@@ -39,8 +44,8 @@ struct State {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Context(NonNull<State>);
 
-// SAFETY: only the thread that has the turn uses a context, except while its real thread lends it or takes it back.
-// The barrier orders those accesses.
+// SAFETY: a context is used only by the one simulated thread that is running, and by the context's own real thread
+// while it lends the context or takes it back. The barrier orders those accesses.
 unsafe impl Send for Context {}
 
 impl Context {
@@ -56,7 +61,8 @@ impl Context {
         }
     }
 
-    /// The context of the current thread, which is the first simulated thread of its process and runs all others.
+    /// Creates the context of the first simulated thread of a process, which must be the current thread. Its real
+    /// thread never sleeps on a spare stack, but runs the contexts of all other threads.
     pub(crate) fn of_first_thread() -> Self {
         let context = Self::new();
         context.belong_to_current_thread();
@@ -78,7 +84,9 @@ impl Context {
         std::fs::write(format!("/proc/self/task/{real_thread}/comm"), name)
     }
 
-    /// Lends the current real thread's context. Returns when the simulated thread gets its first turn.
+    /// Saves the current real thread's registers in this context, and puts the real thread to sleep. Returns when the
+    /// scheduler first runs the simulated thread, which from then on executes on the real thread that runs all
+    /// contexts.
     pub(super) fn lend(self) {
         self.belong_to_current_thread();
 

@@ -1,5 +1,5 @@
-//! The calls on files, and those that take any descriptor. A sync takes virtual time but does not reach the real disk,
-//! because power failures are not simulated here.
+//! The replaced functions that work on files, and those that accept any kind of descriptor. A sync takes virtual time
+//! but does not reach the real disk, because power failures are not simulated here.
 
 use std::ffi::{CStr, OsStr, c_char, c_int};
 use std::os::unix::ffi::OsStrExt;
@@ -13,7 +13,7 @@ use crate::disk::{BLOCK_BYTES, Disk, OpenFile};
 use crate::tcp::Errno;
 use crate::turn::Call;
 
-/// Closes a real file of a host that was killed, and so frees its locks.
+/// Closes a real file that a killed host had open, which releases the host's locks on that file.
 pub(crate) fn close_for_the_dead(descriptor: c_int) {
     // SAFETY: the threads that own the descriptor never run again.
     unsafe { close(descriptor) };
@@ -21,8 +21,8 @@ pub(crate) fn close_for_the_dead(descriptor: c_int) {
 
 /// Makes the `real` call that writes `len` bytes at `offset`, or at the file's position.
 ///
-/// The write uses the simulated disk's time and space, unless the descriptor was not opened by a simulated thread, as
-/// with standard output.
+/// The write takes the simulated disk's time and counts against its capacity. That does not apply to a descriptor that
+/// no simulated thread has opened, such as standard output.
 fn write_to_file(
     call: &Call,
     descriptor: c_int,
@@ -106,8 +106,10 @@ fn write_bytes(
 replace! {
     fn open64(path: *const c_char, flags: c_int, mode: libc::mode_t) -> c_int,
     |call, _| {
-        // Not every file system has direct I/O, and a run must not depend on the one that is used.
-        // SAFETY: see the parent module. Within a call this is the real function.
+        // Remove `O_DIRECT`. Not every file system supports it, and a run must behave the same on all file systems.
+        //
+        // SAFETY: see the parent module. Inside a simulated system call, this name refers to the C library's own
+        // function.
         let descriptor = checked(unsafe { open64(path, flags & !libc::O_DIRECT, mode) })?;
 
         let mut kernel = call.kernel();

@@ -1,11 +1,12 @@
 //! The functions of the C library that this crate replaces.
 //!
-//! The linker prefers a program's own definition of a symbol to that of a shared library. Calls within the
-//! C library stay there, so `malloc` and its locks are never simulated. A function that is missing here
-//! fails with `EBADF` on a simulated descriptor.
+//! The replacement works because the linker prefers a program's own definition of a symbol to the one in a shared
+//! library. Calls from one function of the C library to another are not affected, so `malloc` and its locks are never
+//! simulated. If a function is not replaced here, calling it with a simulated descriptor fails with `EBADF`.
 //!
-//! `syscall`, `ioctl`, `fcntl` and `open64` are variadic in C, and have a fixed number of arguments here. On
-//! Linux for x86-64 and aarch64, both kinds of function get integers and pointers in the same registers.
+//! `syscall`, `ioctl`, `fcntl` and `open64` are variadic in C, but their replacements have a fixed number of arguments.
+//! That works on Linux for x86-64 and aarch64, where variadic and ordinary functions receive integers and pointers in
+//! the same registers.
 //!
 //! # Safety
 //! Each function has the contract of the one that it replaces, and relies on that for its pointers.
@@ -39,8 +40,9 @@ use crate::descriptors::is_simulated;
 use crate::tcp::Errno;
 use crate::turn::Call;
 
-/// Defines a function of the C library. The body runs on simulated threads for which the condition holds,
-/// and returns a `Result`. In the body, `real()` calls the C library's own function with the same arguments.
+/// Defines a replacement for a function of the C library. The body runs if the caller is a simulated thread and the
+/// optional condition holds. Otherwise the C library's own function is called. The body returns a `Result`, and can use
+/// `real()` to call the C library's function with the same arguments.
 macro_rules! replace {
     ($(
         fn $name:ident($($argument:ident: $kind:ty),*) -> $result:ty $(where $condition:expr)?,
@@ -83,8 +85,8 @@ impl Symbol {
         Self { name, address: AtomicPtr::new(std::ptr::null_mut()) }
     }
 
-    /// The function's address, looked up on first use. This must not use a Rust lock, because those wait through a
-    /// function that is itself replaced.
+    /// Returns the address of the C library's own function, which is looked up on first use. This must not use a Rust
+    /// lock, because Rust's locks wait through `syscall`, which is itself replaced.
     fn address(&self) -> *mut c_void {
         let mut address = self.address.load(Ordering::Relaxed);
         if address.is_null() {
@@ -108,7 +110,8 @@ fn checked<T: Default + PartialOrd>(returned: T) -> Result<T, Errno> {
     if returned < T::default() { Err(errno()) } else { Ok(returned) }
 }
 
-/// Whether the standard library calls our functions. Otherwise a test would use the real network.
+/// Checks that Rust's standard library really calls the replacements in this module. If it did not, a test would use
+/// the real network.
 pub(crate) fn is_replaced() -> bool {
     let socket = std::net::UdpSocket::bind("127.0.0.1:0");
     socket.is_ok_and(|socket| is_simulated(socket.as_raw_fd()))

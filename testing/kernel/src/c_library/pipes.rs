@@ -1,8 +1,8 @@
 //! Pipes and socket pairs in a run with several processes.
 //!
-//! These are real, but a thread must not block on them in Linux, because it would keep the turn and so stop the whole
-//! run. Instead it waits for [`Signal::Pipes`], which is raised whenever any pipe may have changed, and then polls
-//! again.
+//! Pipes and socket pairs are not simulated, but a thread must not block on one in Linux. Only one simulated thread
+//! runs at a time, so that would stop the whole simulation. Instead the thread waits for [`Signal::Pipes`], which is
+//! raised whenever any pipe may have changed, and then polls again.
 
 use std::ffi::c_int;
 use std::time::Duration;
@@ -40,7 +40,8 @@ pub(super) fn poll(
     deadline: Option<Duration>,
 ) -> Result<c_int, Errno> {
     loop {
-        // SAFETY: the slice has that many entries. Within a call this is the real function.
+        // SAFETY: the slice has that many entries. Inside a simulated system call, this name refers to the C library's
+        // own function.
         let count = checked(unsafe { libc::poll(entries.as_mut_ptr(), entries.len() as _, 0) })?;
         if count > 0 || !call.wait(Signal::Pipes, deadline) {
             return Ok(count);
@@ -71,10 +72,12 @@ pub(super) fn transfer(
     Ok(count)
 }
 
-/// A pipe that is ready takes [`libc::PIPE_BUF`] bytes without blocking, so this writes at most that many.
+/// Writes at most [`libc::PIPE_BUF`] of the `bytes` to a real pipe. A pipe that is ready for writing is guaranteed to
+/// accept that many bytes without blocking.
 pub(super) fn write(call: &Call, descriptor: c_int, bytes: &[u8]) -> Result<isize, Errno> {
     let len = bytes.len().min(libc::PIPE_BUF);
-    // SAFETY: the slice has that many bytes. Within a call this is the real function.
+    // SAFETY: the slice has that many bytes. Inside a simulated system call, this name refers to the C library's own
+    // function.
     let write = || unsafe { libc::write(descriptor, bytes.as_ptr().cast(), len) };
     transfer(call, descriptor, libc::POLLOUT, 0, &write)
 }

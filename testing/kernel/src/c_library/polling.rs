@@ -97,7 +97,8 @@ replace! {
             kernel.descriptors.take_events(epoll, count_max, &kernel.network)
         };
 
-        // A loop that always finds a socket ready must not keep the turn for ever.
+        // Let other threads run occasionally. Otherwise an event loop that always finds a ready socket would starve
+        // them.
         call.maybe_preempt();
         let mut ready = take_events()?;
         let mut has_time = true;

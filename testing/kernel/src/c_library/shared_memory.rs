@@ -1,8 +1,12 @@
-//! The memory that all processes of a run share. It holds the kernel's state, and says which process has the turn.
+//! The memory that all processes of a simulation share. It holds the simulated kernel's state, and the id of the one
+//! process that may currently run (that has the *turn*).
 //!
-//! The memory is mapped at the same address in each process, so the kernel's state consists of ordinary Rust values.
-//! [`SharingAllocator`] places them there: a thread allocates from this memory while it has locked the kernel. Those
-//! values must not point into a program's own image, as a `&'static str`, a trait object or an empty hash map does.
+//! The memory is mapped at the same address in each process, so pointers into it are valid everywhere, and the kernel's
+//! state can consist of ordinary Rust values. While a thread holds the kernel's lock, [`SharingAllocator`] serves all
+//! of that thread's allocations from the shared memory.
+//!
+//! The kernel's state must not point into an executable's code or static data, whose addresses differ between
+//! processes. That rules out a `&'static str`, a trait object, and a hash map that has not allocated yet.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::{Cell, UnsafeCell};
@@ -15,7 +19,8 @@ use libc::{pid_t, timespec};
 
 use crate::kernel::Kernel;
 
-/// Far from the addresses that Linux chooses, and within the smallest address space of aarch64.
+/// The address at which every process maps the shared memory. It is far from the addresses that Linux chooses for
+/// mappings, and it fits into the smallest address space that aarch64 can be configured with.
 const ADDRESS: usize = 0x20_0000_0000;
 
 /// Only the pages that are used take memory.
@@ -40,7 +45,8 @@ struct Header {
 /// Each block's size is a power of two.
 struct Heap {
     used_bytes: usize,
-    /// For each size, a list of freed blocks. Each holds the address of the next.
+    /// The allocator's free lists, one for each block size. Each free block holds the address of the next block in its
+    /// list.
     freed: [*mut u8; usize::BITS as usize],
 }
 
@@ -67,8 +73,8 @@ impl Drop for Sharing {
     }
 }
 
-/// The system's allocator, except for the kernel's state. A program needs it as its `#[global_allocator]` to start
-/// simulated child processes.
+/// An allocator that puts the simulated kernel's state into shared memory, and passes all other allocations to the
+/// system's allocator. A program must use it as its `#[global_allocator]` in order to start simulated child processes.
 pub struct SharingAllocator;
 
 // SAFETY: a shared block is aligned, at least as large as asked for, and on a free list only after it was freed. All
@@ -167,7 +173,8 @@ fn header() -> &'static Header {
     unsafe { &*std::ptr::with_exposed_provenance(ADDRESS) }
 }
 
-/// Lets the next child find `kernel`. The current process has the turn.
+/// Stores the address of `kernel` in the shared memory, where a child process will look for it. Also records that the
+/// current process has the turn.
 pub(super) fn publish(kernel: &'static Mutex<Kernel>) {
     header().kernel.store(std::ptr::from_ref(kernel).cast_mut(), Ordering::Release);
     header().turn.store(real_pid(), Ordering::Release);
@@ -184,7 +191,8 @@ pub(super) fn inherited_kernel() -> &'static Mutex<Kernel> {
     unsafe { &*header().kernel.load(Ordering::Acquire) }
 }
 
-/// The id of this process. Simulated threads get another one from `getpid`.
+/// The process id that Linux has assigned to this process. On a simulated thread, `getpid` returns a simulated id
+/// instead.
 pub(crate) fn real_pid() -> pid_t {
     // SAFETY: the call has no arguments.
     unsafe { libc::syscall(libc::SYS_getpid) as pid_t }
@@ -207,7 +215,8 @@ pub(crate) fn wait_for_turn(real_pid: pid_t) {
     }
 }
 
-/// Each process waits on one of the 32 bits of a futex bitset, so that passing the turn rarely wakes a second process.
+/// Waits on or wakes the futex that says which process has the turn. Each process uses one of the 32 bits of the futex
+/// bitset, chosen by its id. Passing the turn therefore rarely wakes any process other than the intended one.
 fn futex_on_turn(operation: c_int, value: c_int, real_pid: pid_t) {
     let bit = 1_u32 << (real_pid.cast_unsigned() % u32::BITS);
     let word = header().turn.as_ptr();

@@ -14,7 +14,8 @@ use crate::scheduler::{ObjectId, Signal};
 use crate::tcp::{Errno, Options};
 use crate::turn::Call;
 
-/// Repeats `attempt` at each change of the socket while it fails with `EAGAIN`, if the socket blocks.
+/// Calls `attempt`. If it fails with `EAGAIN` and the socket is in blocking mode, waits until the socket's state
+/// changes, and then tries again.
 fn block_on<T>(
     call: &Call,
     descriptor: c_int,
@@ -80,7 +81,8 @@ fn in_c(address: SocketAddrV4) -> sockaddr_in {
 
 /// Options that have no effect here, such as `TCP_NODELAY`, are accepted.
 unsafe fn set_option(options: &mut Options, level: c_int, name: c_int, value: *const c_void) {
-    // SAFETY: in all three, the caller's value has the type that its option has.
+    // SAFETY: in each of these three closures, the caller's pointer refers to a value of the type that the socket
+    // option requires.
     let number = || unsafe { value.cast::<u32>().read_unaligned() };
     // SAFETY: as above.
     let linger = || unsafe { value.cast::<libc::linger>().read_unaligned() };

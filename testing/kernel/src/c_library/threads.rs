@@ -16,7 +16,8 @@ use crate::turn::{Call, Identity};
 
 /// The CPU count of every host, regardless of the real machine.
 ///
-/// A cgroup's CPU quota can still lower the count that Rust reports, and the same seed then gives a different run.
+/// The number of CPUs that a simulated thread sees. A cgroup's CPU quota can still lower the count that Rust's
+/// `available_parallelism` reports, and the same seed then gives a different run.
 const PROCESSORS: usize = 2;
 
 type Routine = extern "C" fn(*mut c_void) -> *mut c_void;
@@ -28,9 +29,10 @@ struct Start {
     argument: *mut c_void,
 }
 
-/// A thread-specific key whose destructor passes the turn on when a thread exits.
+/// A `pthread` key whose destructor lets the next simulated thread run when a thread exits.
 ///
-/// The C library calls it after the destructors of Rust's thread-local variables, which may still take locks.
+/// The C library calls that destructor after the destructors of Rust's thread-local variables. This order matters:
+/// those destructors may take locks, so the thread must still be simulated while they run.
 static EXIT_KEY: LazyLock<pthread_key_t> = LazyLock::new(|| {
     extern "C" fn exit(_: *mut c_void) {
         if let Some(identity) = Identity::give_up() {
@@ -58,9 +60,10 @@ extern "C" fn start_in_turn(start: *mut c_void) -> *mut c_void {
 
 /// Wakes threads that wait on the futex at `address`. A thread that `parking_lot` unparks always runs next.
 ///
-/// That keeps runs deterministic. `parking_lot` occasionally hands a lock directly to the thread that it unparks, and
-/// when it does so depends on the lock's address, which differs between runs. If that thread runs next, it gets the
-/// lock in either case. Such a thread is recognised by its futex, which is one of its thread-local variables.
+/// That rule keeps runs deterministic. `parking_lot` occasionally hands a lock directly to the thread that it unparks,
+/// instead of letting threads compete for it. When it does so depends on the lock's address, which differs between
+/// runs. If the unparked thread always runs next, it gets the lock in either case. A thread that `parking_lot` has
+/// parked is recognised by the address of its futex, which lies among that thread's thread-local variables.
 fn wake(call: &Call, address: usize, count_max: usize) -> usize {
     let mut kernel = call.kernel();
     let woken = kernel.scheduler.wake(Signal::Futex(call.identity.process, address), count_max);
@@ -76,7 +79,8 @@ fn wake(call: &Call, address: usize, count_max: usize) -> usize {
     woken
 }
 
-/// Makes the current thread, which has the turn, the simulated one of `identity`.
+/// Registers the current thread as the simulated thread `identity`. The scheduler must already have chosen that thread
+/// to run.
 pub(crate) fn enter(identity: Identity) {
     let mut kernel = identity.lock();
     kernel.scheduler.set_locals(identity.thread, thread_locals());
@@ -154,7 +158,8 @@ replace! {
         let identity = Identity { thread, context, ..call.identity };
         let start = Box::into_raw(Box::new(Start { identity, routine, argument }));
 
-        // SAFETY: see the parent module. Within a call this is the real function.
+        // SAFETY: see the parent module. Inside a simulated system call, this name refers to the C library's own
+        // function.
         let error = unsafe { pthread_create(pthread, attributes, start_in_turn, start.cast()) };
         assert_eq!(error, 0, "the machine has no room for a thread");
         context.wait_until_lent();
@@ -182,7 +187,8 @@ replace! {
         if pthread != own {
             return Ok(real());
         }
-        // The real function would name the real thread that runs all contexts.
+        // Do not call the C library's function. It would rename the one real thread that executes all simulated threads
+        // (see `context.rs`).
         let named = call.identity.context.set_name(name.to_bytes());
         Ok(named.map_or_else(|error| error.raw_os_error().unwrap_or(libc::EIO), |()| 0))
     }

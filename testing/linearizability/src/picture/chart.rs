@@ -159,7 +159,8 @@ fn hover(entry: &Entry, kind: &str, value: &str, rank: Option<usize>) -> String 
     )
 }
 
-/// A line through the linearization points, each as early as the order allows.
+/// Draws a line through the linearization points of the operations, which are the moments at which they take effect.
+/// Each point is placed as far left in its operation's box as the order allows.
 fn order(section: &Section<'_>, layout: &Layout) -> String {
     let places: HashMap<usize, &BoxPosition> =
         section.drawn.iter().copied().zip(&layout.places).collect();

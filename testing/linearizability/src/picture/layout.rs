@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use crate::history::History;
 
-/// The width in pixels that the step is chosen to give the median box.
+/// The target width of the median operation's box, in pixels. The distance between two positions on the time axis is
+/// derived from it.
 const BOX_WIDTH: usize = 130;
 /// The limits of a step's width, in pixels.
 const STEP_MIN: usize = 10;

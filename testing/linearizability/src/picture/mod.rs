@@ -20,12 +20,13 @@ use escape::Escaped;
 const BEFORE_MAX: usize = 600;
 /// How many operations are drawn from the one to blame on.
 const BEHIND_MAX: usize = 60;
-/// How many operations are drawn of a key without a violation, from the first on.
+/// For a key without a violation, only the first this many operations are drawn.
 const OTHERS_MAX: usize = 200;
 
 /// The picture as the text of an HTML file. `title` is shown on top of it.
 ///
-/// Of keys with very many operations, some hundred are drawn: those around the one to blame.
+/// If a key has very many operations, only a few hundred are drawn: the ones around the operation that breaks
+/// linearizability.
 pub fn picture(history: &History, verdict: &Verdict, title: &str) -> String {
     let (violations, undecided): (&[Violation], &[Undecided]) = match verdict {
         Verdict::Linearizable => (&[], &[]),
@@ -46,7 +47,8 @@ pub fn picture(history: &History, verdict: &Verdict, title: &str) -> String {
     let mut others: Vec<&str> = history.keys().map(|key| history.key_name(key)).collect();
     others.retain(|key| !shown.contains(key));
     others.sort_unstable();
-    // A verdict with violations does not say whether the other keys were decided.
+    // If some key has a violation, the verdict does not say whether the check of the other keys finished. They cannot
+    // be labelled linearizable then.
     let state = if violations.is_empty() { "linearizable" } else { "nothing illegal found" };
     for key in others {
         page += &section(history, &plain(history, key, String::new()), state, false);

@@ -147,8 +147,8 @@ fn a_large_history_of_appends_with_one_final_get_is_decided() {
     (get.called, get.returned) = (Duration::from_secs(3600), Some(Duration::from_secs(3600)));
     operations.push(get);
     assert_eq!(decide("one get", operations.clone()), Verdict::Linearizable);
-    // The last append overtakes the one a hundred positions earlier, which is illegal because no operation takes that
-    // long.
+    // Change the get's result so that the last append appears a hundred positions too early. That is not linearizable,
+    // because no operation lasts long enough to overlap a hundred others.
     let (len, last) = (operations.len(), operations.len() - 2);
     operations.swap(len - 102, last);
     let actions: Vec<Action> = operations.iter().map(|o| o.action.clone()).collect();

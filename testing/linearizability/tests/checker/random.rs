@@ -15,7 +15,8 @@ const OPERATIONS_MAX: usize = 7;
 const MOMENTS: u64 = 14;
 const PENDING_PERCENT: u32 = 12;
 
-/// Texts that can be cut in several ways, among them the empty one.
+/// The texts that the writes use. They include the empty text, and their concatenations can be split into writes in
+/// several ways.
 const TEXTS: [&str; 6] = ["", "a", "b", "ab", "ba", "aab"];
 /// Texts of which each is used once.
 const TOKENS: [&str; OPERATIONS_MAX] = ["1;", "2;", "3;", "4;", "5;", "6;", "7;"];
@@ -62,7 +63,8 @@ fn the_checker_agrees_with_a_brute_force_search() {
     assert!(good > SEEDS as u32 / 5 && bad > SEEDS as u32 / 5, "{good} good, {bad} bad");
 }
 
-/// Calls of several clients on one key or two, each executed at a moment between call and return.
+/// Generates a linearizable history of several clients on one or two keys. Each operation is executed at a random
+/// moment between its call and its return.
 fn executed(rng: &mut Rng) -> Vec<Operation> {
     let tokens = rng.bool();
     let keys = if rng.u32(0..5) == 0 { 2 } else { 1 };

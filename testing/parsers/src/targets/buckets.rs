@@ -1,9 +1,9 @@
 //! Fuzzes the objects that a restore reads from a bucket: a backup's manifest, or a log segment in
 //! the block format of the archive. No object may cause a panic.
 //!
-//! The input is the object's name, a line break, and its uncompressed content. If the content
-//! begins with [`UNSEALED`], the rest is the entries of one block, and the target adds valid
-//! checksums.
+//! The input is the object's name, a line break, and the object's uncompressed content. If the content begins with the
+//! marker [`UNSEALED`], the remaining bytes are used as the log entries of one block. The target then wraps them in a
+//! block with valid checksums, which the fuzzer could not guess.
 
 use oarlock_rpc::codec;
 use oarlock_server::backup::bucket::read_object;

@@ -1,9 +1,9 @@
 //! Fuzzes the hello message and the frames of a connection between nodes. They must parse to the
 //! same result, however the bytes are split into reads.
 //!
-//! The input is one byte that sets the read size, followed by pieces: the hello, and the body of
-//! each frame. The target adds each frame's length and checksum. The last piece is appended
-//! unchanged.
+//! The first byte of the input sets how many bytes each read returns. The rest is split at separators into pieces:
+//! first the hello message, and then the body of each frame. The target adds each frame's length and checksum. The last
+//! piece is appended unchanged, so that invalid frames are tested too.
 
 use oarlock_rpc::tcp::{Identity, MAGIC, VERSION_MAX, VERSION_MIN, describe_connection};
 

@@ -1,9 +1,9 @@
 //! Fuzzes the commands that change a group's shard state, at each step of a slot migration. No
 //! command may cause a panic, and the group must be able to restart from a snapshot afterwards.
 //!
-//! The input is one byte that selects the step, one byte that selects the request metadata, and the
-//! encoded command. The records in a migrated page are trusted like those in a snapshot, so the
-//! target does not read them afterwards.
+//! The input is one byte that selects the step of the migration, one byte that selects the request metadata, and the
+//! encoded command. A migration copies keys in batches called *pages*. The store trusts the records in a page, as it
+//! trusts those in a snapshot, so the target does not read those records afterwards.
 
 use std::sync::{Arc, LazyLock};
 

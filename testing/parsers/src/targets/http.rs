@@ -15,8 +15,9 @@ use crate::store::{SingleReplicaStore, SlowCommands};
 
 const PASSWORD: &str = "opens";
 
-/// The Base64 encodings of `default:` and of `:`, each followed by the password. A final character
-/// that has unused bits is left out, because it may vary.
+/// The two ways to send the password with HTTP basic authentication, in Base64: with the user name `default`, and with
+/// an empty user name. If the last Base64 character has unused bits, it is left out, because several characters decode
+/// to the same bytes there.
 const LOGINS: [&str; 2] = ["ZGVmYXVsdDpvcGVuc", "Om9wZW5z"];
 
 static FRONT: LazyLock<Arc<FrontEnd>> = LazyLock::new(|| {

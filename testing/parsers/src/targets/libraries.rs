@@ -1,8 +1,8 @@
 //! Fuzzes the Lua libraries with arbitrary data, patterns and formats. Whatever a library encodes,
 //! it must be able to decode again.
 //!
-//! The input is one byte that selects the dialect, one byte that selects the script, and pieces
-//! that become the script's `ARGV`.
+//! The input is one byte that selects the Lua dialect and one byte that selects the script. The rest is split at
+//! separators, and the pieces become the script's `ARGV`.
 
 use oarlock_lua::{Reply, Script};
 
@@ -23,7 +23,8 @@ const EXERCISES: [Exercise; 7] = [
             return pcall(cjson.decode, text) and text or -1",
         seeds: &[&[br#"{"a": [1, -2.5e3, true, null, {}], "b": "\u00e4\ud83d\ude00\n\/"}"#]],
     },
-    // As in Redis, a table nested more than 16 levels deep is packed as nil, even if it is a key.
+    // This script accepts the error "table index is nil". As in Redis, `cmsgpack` packs a table that is nested more
+    // than 16 levels deep as nil, even if that table is a key. Such output cannot be unpacked.
     Exercise {
         source: "local bytes = cmsgpack.pack({cmsgpack.unpack(ARGV[1])})
             local is_read, why = pcall(cmsgpack.unpack, bytes)

@@ -2,9 +2,9 @@
 //! must either reject the directory without changing it, or open it. If it opens, it must accept a
 //! new entry and then reopen with the same content.
 //!
-//! The input is one byte that selects a reference directory, followed by pieces. The reference
-//! directory provides the names and lengths of the files. Each piece is one sector of those files,
-//! without its trailing zeros. The target writes the checksums. The offsets are described in
+//! The first byte of the input selects a valid reference directory, which provides the names and lengths of the files.
+//! The rest is split at separators into pieces. Each piece is the content of one sector of those files, without its
+//! trailing zeros. The target then computes valid checksums. The file layouts are described in
 //! `docs/internals/wal-format.md` and `docs/internals/snapshot-format.md`.
 
 use std::collections::BTreeMap;
@@ -52,7 +52,8 @@ pub(super) fn run(input: &[u8]) -> bool {
         sector[..len].copy_from_slice(&piece[..len]);
         sector[len..].fill(0);
     }
-    // The files are sorted by name, and in that order a file refers only to earlier files.
+    // Recompute the checksums in the order of the file names. A file refers only to checksums in files that sort before
+    // it, so those are already final.
     let mut sealer = Sealer::default();
     for file in directory.values_mut() {
         sealer.seal_file(file);

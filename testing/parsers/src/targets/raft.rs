@@ -1,9 +1,9 @@
 //! Fuzzes Raft by injecting one arbitrary message at some point in a short run of three peers. The
 //! receiver may ignore the message, or stop because it contradicts the log, but must not panic.
 //!
-//! The input is one byte that selects the point in the run, one byte that selects the method or a
-//! reply, and the message with its peer header. Raft trusts its members, so the receiver is
-//! disconnected from the other peers afterwards.
+//! The input is one byte that selects the point in the run, one byte that selects the type of request or reply, and the
+//! encoded message with its header. After the injection, the receiver is disconnected from the other peers. Raft
+//! assumes that its members do not lie, so the forged message could legitimately break the other peers too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

@@ -18,7 +18,8 @@ use crate::test_data::data_dialogues;
 
 const LEVELS: [Level; 4] = [Level::FOUR, Level::THREE, Level::TWO, Level::ONE];
 
-/// The `commands` target already uses all recorded dialogues, so this target uses only a sample.
+/// Only one in this many recorded command sequences (dialogues) becomes a seed. The `commands` target already uses all
+/// of them.
 const DIALOGUE_STRIDE: usize = 8;
 
 pub(super) fn run(input: &[u8]) -> bool {

@@ -8,7 +8,8 @@ use oarlock_kvserver::resp::{ParseLimits, Parser, ProtocolError, Words};
 use crate::input::{choose, joined, resp_array};
 use crate::test_data::{data_dialogues, words_of};
 
-/// The last limits are so low that a short input exceeds each.
+/// The parser limits from which the input chooses. The last set is so low that even a short input can exceed each limit
+/// in it.
 const LIMITS: [ParseLimits; 3] = [
     ParseLimits::NORMAL,
     ParseLimits::UNAUTHENTICATED,

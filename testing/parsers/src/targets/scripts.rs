@@ -14,7 +14,8 @@ pub(super) const DIALECTS: [Dialect; 4] =
 /// The step limit of a script, which corresponds to about two milliseconds.
 const STEPS: u64 = 100_000;
 
-/// A host that replies with the words of the command, in a type that depends on their number.
+/// A fake store for the script's `redis.call`. It replies with the command's own arguments. The RESP type of the reply
+/// depends on the number of arguments.
 struct Echo;
 
 impl Host for Echo {
@@ -68,8 +69,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         }
     }
 
-    // Rotate through the dialects. A source that its dialect cannot compile gets the newest
-    // dialect.
+    // Assign the Lua dialects to the scripts in rotation. If a script does not compile in its assigned dialect, use the
+    // newest dialect.
     let with_dialect = |(nth, source): (usize, &String)| {
         let compiles =
             |byte: &u8| Script::compile(source.as_bytes(), *choose(&DIALECTS, *byte)).is_ok();

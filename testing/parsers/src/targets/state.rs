@@ -1,9 +1,9 @@
 //! Fuzzes the content of a snapshot. It must either be rejected, or yield a state whose keys can be
 //! listed and that can be written to a snapshot again.
 //!
-//! The input has three pieces: the header, the records and the index of one section. The target
-//! adds the trailer with their lengths. An input with a different number of pieces is used as the
-//! content unchanged.
+//! The input is split at separators into three pieces: the header, the records and the index of one section of a
+//! snapshot. The target adds the section's trailer, which holds the lengths of those pieces. If the input has a
+//! different number of pieces, it is used unchanged as the snapshot's content.
 
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ use crate::test_data::data_dialogues;
 const TRAILER_NUMBERS: usize = 4;
 const INDEX_ENTRY_BYTES: usize = 16;
 
-/// The records of the dialogues differ little, so only some of them become seeds.
+/// Only one in this many recorded command sequences (dialogues) becomes a seed, because they produce very similar
+/// snapshots.
 const DIALOGUE_STRIDE: usize = 16;
 
 /// These commands change the data that is stored in a section's header.

@@ -48,8 +48,9 @@ pub(super) fn run(input: &[u8]) -> bool {
     (choose(&TYPES, *choice).check)(message)
 }
 
-/// The input may list a set's elements in any order, so it need not equal the first encoding. The
-/// second encoding must equal the first.
+/// Decodes `message`, and checks that encoding, decoding and encoding it again gives the same bytes twice. The encoding
+/// is not compared with `message` itself, which may list a set's elements in any order. Returns whether `message` could
+/// be decoded.
 fn check<T: Wire>(message: &[u8]) -> bool {
     let Ok(value) = codec::decode::<T>(message) else { return false };
     let encoded = codec::encode(&value).expect("a decoded value can be encoded");

@@ -10,7 +10,8 @@ use crate::engine::network::NetworkConfig;
 use crate::engine::random::{Draw, millis};
 use crate::queues::action::Queue;
 
-/// Separates the random numbers of the parameters from those of the run itself.
+/// Mixed into the seed before the parameters are drawn, so that the parameters and the run itself use different random
+/// sequences.
 const SEED_SALT: u64 = 0x00c0_ffee;
 const UPGRADE_SALT: u64 = 0x001e_7e15;
 
@@ -71,7 +72,8 @@ pub(super) struct SimulationConfig {
     pub(super) faults: FaultConfig,
     pub(super) workload: WorkloadConfig,
     pub(super) membership: MembershipConfig,
-    /// `None` if the cluster has the highest feature level from the start.
+    /// The parameters of the rolling upgrade. `None` if the run has no upgrade, and the cluster has the highest feature
+    /// level from the start.
     pub(super) upgrade: Option<UpgradeConfig>,
 }
 
@@ -96,7 +98,8 @@ pub(super) struct DiskConfig {
 pub(super) struct FaultConfig {
     /// The longest time between two faults.
     pub(super) interval_max: Duration,
-    /// Each fault is drawn from this list, in which a kind may occur several times or never.
+    /// The list from which the kind of each fault is drawn at random. A kind that occurs several times is more likely,
+    /// and a kind that is missing never happens in this run.
     pub(super) kinds: Vec<FaultKind>,
     /// How many disks may fail permanently: fewer than half.
     pub(super) dead_disks_max: usize,
@@ -109,13 +112,15 @@ pub(super) struct WorkloadConfig {
     pub(super) open_max: usize,
     /// The longest pause of a clerk between two operations.
     pub(super) think_time_max: Duration,
-    /// The share of operations that are reads, on top of the reads of the usual mix.
+    /// The share of operations that are always reads. The remaining operations are drawn from the usual mix of reads
+    /// and writes.
     pub(super) extra_reads_permille: u64,
     /// Whether a client takes locks that expire, some of them by scripts.
     pub(super) has_locks: bool,
     /// Whether producers and workers use job queues once the feature level allows it.
     pub(super) has_queues: bool,
-    /// The queue on which clients block at every node. The other queue keeps its backlog.
+    /// The queue on which clients at every node do blocking pops, if any. No client blocks on the other queue, so that
+    /// jobs can accumulate there.
     pub(super) awaited_queue: Option<Queue>,
 }
 
@@ -123,14 +128,16 @@ pub(super) struct WorkloadConfig {
 pub(super) struct MembershipConfig {
     /// The longest time between two membership changes; `None` if the members never change.
     pub(super) interval_max: Option<Duration>,
-    /// Whether the administrator waits at a node until the change is done, or else polls.
+    /// How the administrator learns that a membership change is complete. If `true`, it waits for one node's reply. If
+    /// `false`, it polls.
     pub(super) administrator_waits: bool,
     /// The number of voters that most changes aim for. An even number is the most dangerous: half
     /// of the voters are not a majority, but become one when a single voter leaves.
     pub(super) preferred_voters: usize,
-    /// The share of new leaders that are asked for a change at once.
+    /// The share of newly elected leaders that receive a membership change immediately after their election.
     pub(super) early_change_permille: u64,
-    /// The share of new configurations after which a fault hits the leader at once.
+    /// The probability, in permille, that a fault hits the leader immediately after it has appended a new
+    /// configuration.
     pub(super) fault_after_change_permille: u64,
 }
 
@@ -208,7 +215,8 @@ impl SimulationConfig {
         };
         let mut config = Self::random(seed);
 
-        // Queues need the feature level to be raised early. They also need clock ticks, which run
+        // Enable job queues only in runs in which no node starts with the old build, because queues need the feature
+        // level to be raised early. Queues also need the replicated clock to advance, and the simulation advances it
         // only if locks are enabled.
         if upgrade.old_permille == 0 && !config.evicts_sessions() {
             config.workload.has_queues = true;
@@ -230,8 +238,8 @@ impl SimulationConfig {
         self.session_limits != Limits::default()
     }
 
-    /// Whether clerks read. If a new leader appends no entry of its own, a read may wait for the
-    /// next write forever.
+    /// Whether clerks issue reads in this run. They do so only if a new leader appends a no-op entry. Without that
+    /// entry, a new leader cannot serve a read until some write commits, which may never happen.
     pub(super) fn allows_reads(&self) -> bool {
         self.raft.no_op_on_election
     }

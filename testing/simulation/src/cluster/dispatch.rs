@@ -18,7 +18,8 @@ const RESUME_DELAY: Range<Duration> = Duration::ZERO..micros(300);
 
 /// Where an event happens.
 enum Recipient {
-    /// In whichever process runs on the node when the event is due.
+    /// The event is handled by whichever process runs on the node when the event is due, even if the node has restarted
+    /// since.
     Node(PeerId),
     /// In one particular process.
     Process(ProcessId),
@@ -169,14 +170,16 @@ impl Cluster {
     fn on_timer(&mut self, node: PeerId) {
         let now = self.engine.now;
         let process = self.nodes[node].running();
-        // The event is stale if an earlier timer replaced it and has already fired.
+        // Ignore a stale timer event. An event is stale if the timer was moved to an earlier time, and has already
+        // fired then.
         if process.timer.take_if(|due| *due <= now).is_some() {
             process.peer.wake(now);
             self.after_step(node);
         }
     }
 
-    /// Schedules a timer for the earliest deadline of the peer's threads, unless one fires by then.
+    /// Schedules a timer event for the peer's earliest deadline, unless an event is already scheduled for that time or
+    /// earlier.
     pub(super) fn set_timer(&mut self, node: PeerId) {
         let process_id = self.nodes[node].process_id();
         let process = self.nodes[node].running();

@@ -16,7 +16,8 @@ pub(crate) struct ProcessId {
     pub(crate) incarnation: u64,
 }
 
-/// Identifies one round in which a leader asks the members for their levels.
+/// Identifies one attempt of a leader to raise the feature level, in which it asks every member for the highest level
+/// that the member supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RoundId {
     pub(crate) leader: ProcessId,

@@ -37,19 +37,22 @@ const EXPIRED_WITHIN: Duration = secs(1);
 /// How often the run checks whether such a condition has become true.
 const POLL_INTERVAL: Duration = millis(20);
 
-/// After this time, no message from before the healing is in flight.
+/// This long after the faults have ended, every message that was sent during the faults has arrived or been lost.
 const OLD_MESSAGES_LAST: Duration = millis(3_500);
-/// How long the clerks issue operations as fast as they can, and their think time meanwhile.
+/// The duration of the *burst*, a phase in which the clerks issue operations as fast as they can. `BURST_THINK_TIME`
+/// bounds a clerk's pause between two operations in that phase.
 const BURST_LASTS: Duration = millis(400);
 const BURST_THINK_TIME: Duration = millis(2);
-/// A burst may send a quarter more entries than necessary, and this many entries in addition.
+/// The tolerance of the check that each entry is sent to each follower only once. Under load, the leader may send 25%
+/// more entries than necessary, plus this many.
 const BURST_SPARE_ENTRIES: u64 = 40;
 /// How long the cluster is idle at the end. The leader must not change meanwhile.
 const IDLE_LASTS: Duration = millis(1_500);
 
 impl Cluster {
     pub(super) fn run_phases(&mut self) {
-        // The search for a mutant skips the seeds that cannot find it.
+        // If the run tests a mutant (a planted bug) that only job queues can reveal, skip the seeds that have no
+        // queues.
         if self.mutant.is_some_and(ServiceMutant::needs_queues) && !self.config.workload.has_queues
         {
             return;
@@ -106,7 +109,8 @@ impl Cluster {
             cluster.administrator.pending.is_none()
         });
 
-        // A member whose disk is dead never replies, which prevents raising the feature level.
+        // Expect the feature level to be raised only if all members are alive. The leader needs a reply from every
+        // member, and a member with a dead disk never replies.
         let members = self.committed_configuration().members().len();
         if self.config.upgrade.is_some() && self.live_members().count() == members {
             self.wait_for(Invariant::LevelIsRaised, RAISED_WITHIN, |cluster| {
@@ -125,7 +129,8 @@ impl Cluster {
         });
     }
 
-    /// Once the old messages are gone, one leader must stay, both under load and when idle.
+    /// Checks that the cluster keeps the same leader, both under load and when idle. The check begins once no message
+    /// from the fault phase is in flight any more.
     fn demand_steady_state(&mut self) {
         self.run_for(OLD_MESSAGES_LAST);
         self.settle();
@@ -165,10 +170,9 @@ impl Cluster {
 
     /// Runs until no operation is open and every live member has applied every committed entry.
     fn settle(&mut self) {
-        // A leader commits entries from earlier terms only by committing one from its own term
-        // (section 5.4.2). If leaders append no no-op entry, the clerks must provide a write. They
-        // must do so again for each new leader, because a message from before the healing can still
-        // trigger an election.
+        // A leader commits entries from earlier terms only by committing one from its own term (section 5.4.2). If
+        // leaders append no no-op entry, the clerks must provide a write. They must do so again for each new leader,
+        // because a delayed message from the fault phase can still trigger an election.
         let needs_writes = !self.config.raft.no_op_on_election;
         loop {
             if needs_writes {

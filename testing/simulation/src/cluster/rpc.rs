@@ -15,7 +15,8 @@ use super::state::node::IncomingCall;
 use super::world::Cluster;
 use crate::engine::random::Draw;
 
-/// One request in this many is encoded and decoded. Doing that to all would slow the simulation.
+/// One in this many requests is passed through the wire encoding and decoded again, to test the codec. Doing that for
+/// all requests would slow the simulation down.
 const THROUGH_CODEC_EVERY: u64 = 8;
 /// The share of calls to a stopped node that are refused at once. The others time out.
 const REFUSED_PERMILLE: u64 = 500;
@@ -84,7 +85,8 @@ impl Cluster {
         self.engine.queue.push(arrival, Event::RaftCallEnded { call, reply: Some(reply) });
     }
 
-    /// The peer will never answer a request. The caller learns that after one network delay.
+    /// Called when the peer on `node` has dropped a request without replying. The caller's call fails after one network
+    /// delay.
     pub(super) fn drop_request(&mut self, node: PeerId, reply_to: u64) {
         let call = self.take_incoming(node, reply_to).call;
         let arrival = self.engine.now + self.engine.draw_delay();

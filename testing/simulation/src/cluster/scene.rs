@@ -30,8 +30,8 @@ pub struct SceneConfig {
     pub size: u64,
     /// The options of every peer, except for its seed.
     pub raft: Options,
-    /// How long a message travels. With an empty range, every message takes exactly `start`, so
-    /// messages stay in order.
+    /// The range from which each message's network delay is drawn. If the range is empty, every message takes exactly
+    /// `start`, so messages stay in order.
     pub message_delay: Range<Duration>,
     /// The longest duration of a write to the log.
     pub write_max: Duration,
@@ -237,8 +237,8 @@ impl Scene {
         self.cluster.start_node(id);
     }
 
-    /// Restarts node `id` as if it had crashed when its log ended at `last_index`. If `term` is
-    /// later than the peer's own, the peer has voted for itself in that term.
+    /// Restarts node `id` as if it had crashed when its log ended at `last_index`. If `term` is later than the peer's
+    /// current term, the peer restarts in `term`, with its vote given to itself.
     pub fn restart_with_log(&mut self, id: PeerId, term: Term, last_index: Index) {
         self.kill(id);
         let node = &self.cluster.nodes[id];

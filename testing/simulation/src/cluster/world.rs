@@ -28,8 +28,8 @@ use crate::mutant::ServiceMutant;
 #[derive(Default)]
 pub(super) struct Outbox {
     pub(super) replies: Vec<ClerkReply>,
-    /// Reads for which leadership has been confirmed, each with its read index. The index is `None`
-    /// if the leader was too new to have one when the read began.
+    /// The follower reads for which this peer has confirmed its leadership, each with its read index. The index is
+    /// `None` if the leader had not yet committed an entry of its own term when the read began.
     pub(super) confirmed_reads: Vec<(FollowerRead, Option<EntryId>)>,
     pub(super) waiter_replies: Vec<(Ticket, KvReply)>,
 }
@@ -127,7 +127,8 @@ impl Cluster {
         self.nodes[id].peer().expect("the node is running")
     }
 
-    /// The peer of a node that is running. [`Self::after_step`] must follow each step of it.
+    /// Returns the peer of a running node. After each call that changes the peer, the caller must call
+    /// [`Self::after_step`].
     #[track_caller]
     pub(super) fn peer_mut(&mut self, id: PeerId) -> &mut Peer<Store> {
         &mut self.nodes[id].running().peer
@@ -151,8 +152,8 @@ impl Cluster {
         self.engine.random.pick(&ids)
     }
 
-    /// The node that a client tries when it knows no leader. After healing that is a live member,
-    /// so that the time limits for progress do not depend on luck.
+    /// Chooses the node that a client tries when it knows no leader. Once the faults have ended, this is always a live
+    /// member, so that meeting the deadlines for progress does not depend on luck.
     pub(super) fn random_contact(&mut self) -> PeerId {
         if !self.engine.healed {
             return self.random_node();

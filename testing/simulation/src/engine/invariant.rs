@@ -70,8 +70,8 @@ invariants! {
         CommittedInOwnTerm = 12,
         /// A peer applies every committed entry once and in order, and no other entry.
         AppliedInOrder = 13,
-        /// Recovery finds exactly the state that the disk had acknowledged, with or without the
-        /// one write that was in progress.
+        /// After a crash, recovery finds exactly the state that the disk had confirmed as durable. The one write that
+        /// was in progress may or may not be included.
         RecoveredAsAcknowledged = 14,
         /// A data directory opens after every crash.
         StartsAfterCrash = 15,
@@ -79,13 +79,14 @@ invariants! {
         SnapshotWithinApplied = 16,
         /// At one index, the state has the same bytes at every peer.
         StatesEqual = 17,
-        /// Each numbered request takes effect once, and every retry gets the first answer.
+        /// A request with a client id and a sequence number takes effect once, and every retry gets the result of the
+        /// first execution.
         ExactlyOnce = 18,
-        /// An acknowledged write took effect after every write that was observed before it was
+        /// An acknowledged write is ordered after every write whose effect some client had seen before this write was
         /// issued.
         WritesLinearizable = 19,
-        /// A read returns a value that was written, and that is no older than any write that was
-        /// observed before the read was issued.
+        /// A read returns a value that was written. That value is at least as new as every write whose effect some
+        /// client had seen before the read was issued.
         ReadsLinearizable = 20,
         /// An entry that a follower acknowledged in a term stays in its log during that term.
         AcknowledgedStays = 21,
@@ -126,11 +127,11 @@ invariants! {
         MajoritiesOverlap = 38,
         /// A leader has the votes of a majority, in each half of a joint configuration.
         ElectedByMajority = 39,
-        /// A peer stops because of its removal only if its removal is committed, and a removed peer
-        /// does stop once a member can tell it.
+        /// A peer shuts down as removed only if its removal is committed. Conversely, a removed peer does shut down
+        /// once it can reach a member that knows of the removal.
         RemovedPeersLeave = 40,
-        /// A membership change that is reported as done is committed and stays. The last change
-        /// completes, or is refused for a valid reason.
+        /// A membership change that is reported as done is committed, and is never undone. The last change of a run
+        /// either completes, or is refused for a valid reason.
         ChangesAreDone = 41,
         /// A peer whose data directory was lost reports the loss, and counts in no majority.
         LostDirectoriesAreNoticed = 42,
@@ -157,69 +158,76 @@ invariants! {
     shards {
         /// At any time, at most one group serves a slot.
         OneOwner = 101,
-        /// The owner of a key holds the result of all executed requests, and answers from it.
+        /// The group that owns a key holds the effects of all requests that were executed on that key, and its replies
+        /// reflect them.
         NothingLost = 102,
-        /// A request or configuration change that is repeated, at any group, changes nothing and
-        /// gets its first answer.
+        /// Repeating a request or a configuration change has no effect and returns the original result, even if the
+        /// repetition reaches a different group.
         NothingTwice = 103,
-        /// When a configuration is settled, each key is served by its owner in that configuration,
-        /// and no other group holds the key.
+        /// Once all slot migrations of a configuration have finished, each key is served by the group that the
+        /// configuration names, and no other group still stores the key.
         NothingLeftBehind = 104,
-        /// A replica that starts from a snapshot and the log has the state that the whole log gives.
+        /// A replica that restores a snapshot and applies the rest of the log has the same state as one that applies
+        /// the whole log.
         RecoveredAlike = 105,
-        /// No step of a slot migration is refused unless its change is withdrawn, and clients see
-        /// errors only if sessions are evicted.
+        /// A group refuses a step of a slot migration only if the migration has been cancelled. Clients see errors only
+        /// in runs in which sessions are evicted.
         NoErrors = 106,
         /// Once faults end, all migrations finish in bounded time while clients write, and every
         /// request is answered.
         MigrationsFinish = 107,
     }
     queues {
-        /// Every pushed job is either in its queue, in order, or leased to a worker, until it is
-        /// acked or its key is deleted. A copy of a queue keeps its jobs for its whole TTL.
+        /// Every pushed job is either in its queue, in the right order, or leased to a worker. That holds until a
+        /// worker acknowledges the job or the queue's key is deleted. A copy of a queue keeps its jobs for its whole
+        /// TTL.
         JobsAreKept = 201,
-        /// Each collection has all its chunks, and each chunk belongs to one key or is awaiting
-        /// garbage collection.
+        /// Collections store their elements in blocks called chunks. No collection lacks a chunk, and each chunk either
+        /// belongs to exactly one key or is awaiting garbage collection.
         ChunksHaveOneOwner = 202,
-        /// No two leases have the same receipt. A job whose lease is never acked returns to its
-        /// queue, but not before the lease expires.
+        /// A popped job is leased to its worker, and the lease has a unique id (its receipt). If the worker never
+        /// acknowledges the job, the job returns to its queue, but not before the lease expires.
         DeliveriesEnd = 203,
     }
     waiters {
         /// If a node has applied every committed entry and a queue has jobs, at least one of the
         /// node's clients that are blocked on that queue is awake.
         NoWakeUpIsLost = 204,
-        /// A blocked client writes to the log only if it has evidence of a job: its node's state
-        /// has one, its read-only probe found one, or its previous pop did not have to wait.
+        /// A client in a blocking pop writes to the log only if it has evidence that a job exists. There are three
+        /// kinds of evidence: its node's state has a job, its read-only check has found one, or its previous pop did
+        /// not have to wait.
         IdleWaitersOnlyRead = 205,
     }
     placement {
-        /// In each bootstrap, only one replica ever becomes leader with an empty log. The
-        /// controller never bootstraps a group again once it may own slots.
+        /// When a group is bootstrapped, only one of its replicas ever becomes leader with an empty log. The controller
+        /// never bootstraps a group a second time once that group may own slots.
         BootstrappedOnce = 301,
-        /// A group gets slots only after it has committed all its desired replicas as voters.
+        /// A new group is assigned slots only after it has committed a configuration in which all its planned replicas
+        /// are voters.
         SlotsAfterAllVote = 302,
-        /// A node leaves the first group only when it is no longer a voter in any other group,
-        /// unless it was considered broken and is replaced in one step.
+        /// A node is removed from group 1, which holds the cluster's membership, only when it is no longer a voter in
+        /// any other group. The exception is a node that is considered broken, and is replaced without first moving its
+        /// replicas away.
         NodesLeaveLast = 303,
         /// No node deletes a replica that is a voter in its group's committed configuration.
         ReplicasAreDeletedLast = 304,
-        /// Once the desired placement has dropped a replica, it never includes that replica again.
+        /// Once a replica has been dropped from the desired placement (the controller's plan of where replicas belong),
+        /// the same replica is never added to it again.
         ReplicasAreWantedOnce = 305,
         /// No group removes a replica that the latest desired placement includes.
         NoChangeIsUndone = 306,
-        /// A withdrawn change is settled only when its slots are back at their original owners, or
-        /// are being moved back.
+        /// A cancelled change of slot ownership is marked as finished only when its slots are back at their original
+        /// owners, or are being moved back.
         WithdrawalsHold = 307,
         /// Once faults end, each group gets its configured number of healthy replicas, or one on
         /// each healthy node, without the administrator's help.
         ReplicasAreMadeAnew = 308,
-        /// Once broken nodes are removed too, every change completes or is withdrawn, each group
-        /// has exactly its desired replicas, and every replica catches up.
+        /// After the administrator has also removed the broken nodes, every change completes or is cancelled. Each
+        /// group then has exactly the replicas that the controller has planned, and every replica catches up.
         ChangesEnd = 309,
-        /// At the end, moving a single replica would not spread its group better over the zones, or
-        /// the replicas better over the nodes. No leadership transfer would balance the leaders
-        /// better either.
+        /// At the end of a run, replicas and leaders are balanced. Moving a single replica would neither spread its
+        /// group over the zones more evenly, nor even out the nodes' replica counts. No leadership transfer would even
+        /// out the nodes' leader counts.
         PlacementIsEven = 310,
     }
     nodes {
@@ -243,8 +251,8 @@ invariants! {
         NoJobIsLost = 408,
         /// A blocking pop does not time out while its queue has a job.
         PopsTimeOutOnlyWithoutJobs = 409,
-        /// A node that receives no log entries reports that it is not ready, and names no Sentinel
-        /// master.
+        /// A node that no longer receives log entries reports that it is not ready, and gives Sentinel clients no
+        /// master address.
         StalledNodesTurnClientsAway = 410,
         /// A subscriber gets every message soon, or is disconnected.
         SubscribersMissNothing = 411,
@@ -265,10 +273,11 @@ invariants! {
         /// A client with `CLIENT TRACKING` receives an invalidation soon after a change, and before
         /// the reply to a later `PING`.
         CachesAreInvalidated = 417,
-        /// A tracking client without `BCAST` receives invalidations with key names, even when its
-        /// node may have missed changes.
+        /// A client with `CLIENT TRACKING` but without `BCAST` always receives invalidations that name keys. It never
+        /// receives the null invalidation that flushes the whole cache, even when its node may have missed changes.
         InvalidationsHaveNames = 418,
-        /// A node sends its invalidations no later than its reply to their write on another connection.
+        /// If a write on one connection invalidates a key that another connection to the same node tracks, the node
+        /// sends the invalidation no later than the reply to the write.
         InvalidationsPrecedeReplies = 419,
         /// A write with an unknown outcome takes effect within five seconds of its error, or never.
         NoWriteLandsLate = 420,
@@ -282,7 +291,7 @@ invariants! {
         /// A quick leader change causes no `UNKNOWNRESULT` at a healthy node, even if the reply is
         /// large.
         LongRepliesOutlastLeaders = 424,
-        /// The TTL of a lock starts only after the long script that precedes it in the pipeline has
+        /// If a pipeline runs a long script and then acquires a lock, the lock's TTL starts only after the script has
         /// finished.
         LocksLastBehindLongScripts = 425,
         /// A hash field expires, but not before its true expiry time.
@@ -293,7 +302,8 @@ invariants! {
         /// A point-in-time restore either fails, or contains every write that was acknowledged by
         /// the target time and no later write.
         RestoresAreOfTheirMoment = 428,
-        /// At a gateway, the failure of one node or of one link is a short pause: no error, and no closed connection.
+        /// The clients of a gateway notice the failure of one node or one link only as a short pause. They get no
+        /// error, and their connections stay open.
         GatewaysHideFaults = 429,
         /// While nothing is broken, no command fails and no connection is closed, however slow the links are.
         HealthyClustersServe = 430,

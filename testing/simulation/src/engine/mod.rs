@@ -130,7 +130,8 @@ impl<E> Engine<E> {
         self.network.draw_delay(self.is_calm(), &mut self.random)
     }
 
-    /// Draws when a message between two nodes arrives. Once healed, a link does not reorder.
+    /// Draws the arrival time of a message between two nodes. Once the faults have ended, the messages on a link arrive
+    /// in order.
     pub(crate) fn draw_arrival(&mut self, from: PeerId, to: PeerId) -> Instant {
         let arrival = self.now + self.draw_delay();
         if self.healed { self.network.keep_order(from, to, arrival) } else { arrival }
@@ -152,7 +153,8 @@ impl<E> Engine<E> {
         self.schedule(delay, message);
     }
 
-    /// Adds an event to the trace. `topic` and `numbers` enter the fingerprint; `text` does not.
+    /// Adds an event to the trace. `topic` and `numbers` are hashed into the fingerprint by which runs are compared.
+    /// `text` is only for display.
     pub(crate) fn record(&mut self, topic: &str, numbers: &[u64], text: fmt::Arguments<'_>) {
         self.trace.record(self.elapsed(), topic, numbers, text);
     }

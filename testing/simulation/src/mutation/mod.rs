@@ -19,7 +19,8 @@ use parking_lot::Mutex;
 const TABLE_BEGINS: &str = "<!-- mutants -->";
 const TABLE_ENDS: &str = "<!-- end of mutants -->";
 
-/// The mutants that fewer than one seed in a hundred finds. They take most of the time.
+/// The mutants that are found by fewer than one seed in a hundred. Searching for them takes most of the time of a
+/// mutation test.
 const RARE: [&str; 4] =
     ["ChangesInOneStep", "CommitsAnyEntryThere", "ForgetsWhatLeadersHad", "InstallDropsTail"];
 
@@ -46,12 +47,14 @@ struct Detection {
     invariant: String,
 }
 
-/// The seeds that are known to pass without a mutant. Many mutants are found by the same seed.
+/// A cache of the runs that are known to pass without any mutant. It saves time, because the same seed often finds many
+/// mutants.
 #[derive(Default)]
 struct CleanSeeds(Mutex<Vec<(Subject, Option<Features>, u64)>>);
 
 impl CleanSeeds {
-    /// Whether the run with which `mutant` was found passes without it. Runs the seed unless that is known.
+    /// Whether `seed`, which has failed with `mutant`, passes when the mutant is switched off. The seed is run only if
+    /// the cache does not have the answer.
     fn passes(&self, mutant: Mutant, seed: u64) -> bool {
         let options = RunOptions { mutant: None, ..RunOptions::with_mutant(mutant) };
         let run = (options.subject, options.features, seed);

@@ -8,8 +8,8 @@ pub(super) fn of(mutant: Mutant) -> Option<&'static str> {
     ORIGINS.iter().find(|(listed, _)| *listed == name).map(|(_, origin)| *origin)
 }
 
-/// `project#number` is an issue of that project. Sections and figures are those of the Raft paper,
-/// and "dissertation" is Ongaro's.
+/// The origin of each mutant. `project#number` refers to an issue in that project's tracker. Sections and figures refer
+/// to the Raft paper, and "dissertation" to Diego Ongaro's dissertation.
 const ORIGINS: &[(&str, &str)] = &[
     ("CommitsOlderTerms", "LogCabin#44; Figure 8"),
     (

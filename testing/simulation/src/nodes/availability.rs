@@ -22,12 +22,13 @@ use crate::engine::random::secs;
 /// retransmission backoff after the longest cut.
 const RECOVERY: Duration = secs(15);
 
-/// This long after a fault, the cluster can tolerate the next one.
+/// The cluster needs this long after a fault before it can tolerate another one. Two faults that are closer together
+/// count as simultaneous.
 const AFTERMATH: Duration = secs(3);
 
-/// Fragments of the errors with which a node that is short of memory evicts a client, or refuses a
-/// command. The last three are the same refusal: for an ordinary command, for a slow one, and for a
-/// pipeline or a change of settings that other groups have executed in part.
+/// Substrings of the errors with which a node that is short of memory disconnects a client or refuses a command. The
+/// last three describe the same refusal in different situations: for an ordinary command, for a slow command, and for a
+/// pipeline or settings change that other groups have already executed in part.
 const OVERLOAD_ERRORS: [&str; 5] = [
     "OOM not executed",
     "reply was dropped",
@@ -52,7 +53,8 @@ pub(super) fn is_healthy(world: &World, time: Range<Duration>) -> bool {
     world.faults_during(time.start.saturating_sub(RECOVERY)..time.end).is_empty()
 }
 
-/// Whether `front` is a gateway that must hide all faults during `time` from its clients.
+/// Whether the clients of `front` must see no errors during `time`. That is the case if `front` is a gateway, and at
+/// most one fault occurred, of a kind that gateways are guaranteed to hide.
 pub(super) fn must_hide(world: &World, front: Host, time: Range<Duration>) -> bool {
     let faults = world.faults_during(time.start.saturating_sub(AFTERMATH)..time.end);
     let is_tolerable = match faults[..] {
@@ -65,9 +67,9 @@ pub(super) fn must_hide(world: &World, front: Host, time: Range<Duration>) -> bo
     is_gateway(front) && is_tolerable
 }
 
-/// Checks the outcome of the command named `command` at `front`, a node or a gateway. Only faults
-/// since the time `since` can explain a `failure`. `own_excuse` is an excuse that applies only to
-/// this client.
+/// Checks that a failure of `command` was permitted by the availability guarantees. `front` is the node or gateway that
+/// received the command, and `failure` is `None` if the command succeeded. Only faults since the time `since` can
+/// justify a failure. `own_excuse` is a documented exception to the guarantees that applies only to this client.
 pub(super) fn check(
     world: &World,
     front: Host,
@@ -99,8 +101,8 @@ pub(super) fn check(
     });
 }
 
-/// Returns an excuse for a timeout error if an election may have been slow. A gateway hides a fault
-/// only if a new leader is elected within 2 s.
+/// A gateway hides a fault only if a new leader is elected within 2 s. If `failure` is a timeout and the election may
+/// have taken longer, returns the `Excuse` that permits the failure.
 fn late_election(world: &World, failure: &Failure<'_>, time: Range<Duration>) -> Option<Excuse> {
     let Failure::Error(error) = failure else { return None };
     let are_votes_slow = world.plan.has(Feature::SlowNodeLinks) && world.plan.may_congest_links();
@@ -116,7 +118,8 @@ fn excuse_for(world: &World, failure: &Failure<'_>, time: Range<Duration>) -> Op
         Failure::Error(error) if OVERLOAD_ERRORS.iter().any(|words| error.contains(words)) => {
             overload
         }
-        // A command that is refused while it is queued aborts its transaction.
+        // `EXECABORT` is treated like `OOM`, because a command that is refused between `MULTI` and `EXEC` aborts the
+        // whole transaction.
         Failure::Error(error) if error.starts_with("OOM") || error.starts_with("EXECABORT") => {
             world.excuse(Excuse::Maxmemory, time)
         }

@@ -99,8 +99,8 @@ impl Server {
             let outage = self.world.bucket_outage();
             let response = match outage {
                 Some(Outage::Slow) => {
-                    // The longer delays exceed the client's timeout, so its retry overtakes this
-                    // one.
+                    // Delay the request. The longer delays exceed the client's timeout, so the client's retry is
+                    // executed before the original request.
                     self.world.pause(millis(100)..secs(20));
                     self.execute(request, outage)
                 }

@@ -26,15 +26,16 @@ const REFUSALS: [&str; 8] =
 /// A gateway that listens on a non-loopback address requires a password.
 pub(super) const CLIENT_PASSWORD: &str = "sesame";
 
-/// The name of the restricted user, which is also its password. The restricted gateways and some
+/// The name of an ACL user with limited permissions. The name is also its password. Every second gateway and some
 /// clients authenticate as this user.
 pub(super) const RESTRICTED_USER: &str = "app";
 
-/// The rules that give that user the keys and channels of most workloads. They are never revoked.
+/// The ACL rules that give the restricted user access to the keys and channels of most workloads. They are never
+/// revoked.
 pub(super) const PERMANENT_RULES: &str = "~{* &{* &__key*";
 
-/// The rules for the cached keys and the pub/sub channels. The `permissions` workload revokes them
-/// from time to time.
+/// The ACL rules that give the restricted user access to the keys of the `caches` workload and to the pub/sub channels.
+/// The `permissions` workload revokes these rules from time to time.
 pub(super) const REVOCABLE_RULES: &str = "~cached* &news*";
 
 /// The error text for a command that was not sent because the client could not connect.
@@ -103,7 +104,8 @@ impl Client {
         }
     }
 
-    /// A client that needs the [`REVOCABLE_RULES`]. At a node, it acts as the restricted user half of the time.
+    /// Creates a client for the keys or channels that the [`REVOCABLE_RULES`] cover. If it connects directly to a node,
+    /// it authenticates as the restricted user half of the time.
     pub(super) fn with_revocable_permissions(world: &'static World, node: Host) -> Self {
         let is_restricted =
             if is_gateway(node) { is_restricted_gateway(node) } else { world.permille(500) };
@@ -111,7 +113,8 @@ impl Client {
         Self { role, ..Self::new(world, node) }
     }
 
-    /// A client whose workload makes it fail on purpose, as `excuse` allows.
+    /// Creates a client that its workload will cause to fail on purpose, for example with `CLIENT KILL`. The
+    /// availability check accepts this client's failures because of `excuse`.
     pub(super) fn victim(world: &'static World, node: Host, excuse: Excuse) -> Self {
         Self { role: Role::Victim(excuse), ..Self::new(world, node) }
     }
@@ -238,7 +241,8 @@ impl Client {
     }
 
     fn check_availability(&self, failure: Option<Failure<'_>>) {
-        // An idle client notices only at its next command that its connection was closed.
+        // A closed connection may be due to any fault since the connection was last known to be alive. An idle client
+        // notices the closure only at its next command.
         let since = match failure {
             Some(Failure::ClosedConnection) => self.alive_at,
             _ => self.sent_at,
@@ -271,8 +275,8 @@ impl Client {
             .waiting_at_most(time, |connection| connection.input().fill_buf().map(drop))
             .is_none_or(|result| !result.is_err_and(|it| it.kind() == ErrorKind::WouldBlock));
 
-        // A host that is delayed or has vanished may have closed the connection without the client
-        // noticing.
+        // Silence shows that the connection is still open only if no fault has delayed the node or its packets.
+        // Otherwise the node may have closed the connection without the client noticing.
         if !has_input && !self.world.is_delayed(self.node, self.alive_at..elapsed()) {
             self.alive_at = elapsed();
         }

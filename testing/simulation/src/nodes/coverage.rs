@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use super::features::Feature;
 
-/// The seconds of one run in which each workload has sent a request, and in which each kind of
-/// fault was in effect. A feature that was drawn but has done nothing covers nothing.
+/// Records, for each second of a run, which workloads sent a request and which kinds of fault were in effect. Coverage
+/// is computed from this record, so a workload or fault that the seed selected but that never did anything does not
+/// count.
 pub(super) struct Activity {
     /// For each feature, one bit for each second since the workloads began.
     seconds: Vec<AtomicU64>,
@@ -37,7 +38,8 @@ impl Activity {
     }
 }
 
-/// A cell of the coverage tables: a workload, paired with either an earlier workload or a fault.
+/// A cell of the coverage tables. It pairs a workload with either a fault or another workload. To count each pair once,
+/// the other workload is always one that is declared earlier.
 pub(crate) type Cell = (Feature, Feature);
 
 fn cells() -> impl Iterator<Item = Cell> {

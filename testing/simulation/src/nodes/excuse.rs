@@ -1,17 +1,17 @@
 //! [`Excuse`]: the exceptions that `docs/guarantees.md` makes to its guarantees.
 //!
-//! Every check runs in every mix of features. If one feature may legitimately make the check of
-//! another fail, that check names the excuse. A failure that the page does not list as an exception
-//! is a bug in the product.
+//! Every check runs in every combination of workloads and faults. If a workload or fault may legitimately make a check
+//! fail, that check names the matching `Excuse`. A failure that `docs/guarantees.md` does not list as an exception is a
+//! bug in the product.
 
 /// A reason for which a check may fail without a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Excuse {
-    /// Time bounds do not apply on congested links. In a healthy cluster, this does not excuse an
-    /// error.
+    /// Time bounds do not apply while network links are congested. This excuses only delays: a cluster without faults
+    /// must still return no errors.
     SlowNetwork,
-    /// All clients of a group wait for a long command. In a healthy cluster, this does not excuse
-    /// an error either.
+    /// A long-running command delays all clients of its Raft group. This too excuses only delays: a cluster without
+    /// faults must still return no errors.
     LongCommand,
     Maxmemory,
     Eviction,

@@ -27,17 +27,18 @@ use crate::engine::random::{millis, secs};
 /// How long a fault lasts. Most of a node's timeouts are between two and five seconds.
 const LENGTH: Range<Duration> = millis(500)..secs(9);
 const CALM: Range<Duration> = millis(200)..secs(2);
-/// After a pause of this length, anything that clients see at the start of a fault is caused by
-/// that fault alone.
+/// A long pause between two faults. After it, the cluster has recovered from the previous fault, so the checks can
+/// attribute what clients see to the next fault alone.
 const LONG_CALM: Range<Duration> = millis(3100)..secs(4);
 /// For how long a node's clients are cut off before it dies.
 const VANISHING: Range<Duration> = millis(300)..secs(2);
 const BEFORE_BEAT: Duration = millis(1);
-/// For about this long after a beat, its commands are on their way through the nodes.
+/// The commands that clients send together at a beat are in flight for about this long afterwards.
 const AFTER_BEAT: Range<Duration> = Duration::from_micros(200)..millis(2);
 const MOVE_TIME_MAX: Duration = secs(25);
-/// This is longer than the fault phase. So while a replacement is pending, no later fault is
-/// mistaken for the only active one.
+/// The longest time to wait until a node that has lost its directory is replaced. It is longer than the whole fault
+/// phase. So the data loss counts as an active fault for as long as the replacement is pending, and no later fault is
+/// mistaken for the only one.
 const REPLACEMENT_TIME_MAX: Duration = secs(30);
 
 pub(super) struct Faults {
@@ -45,8 +46,8 @@ pub(super) struct Faults {
     machines: &'static Machines,
     /// The hosts that currently have a fault. A host has at most one fault at a time.
     taken: Mutex<BTreeSet<Host>>,
-    /// A run has at most one fault that changes the membership, because losing a second directory
-    /// could destroy the data of a majority.
+    /// Whether a fault has already changed the cluster's membership. A run has at most one such fault, because losing a
+    /// second data directory could destroy the data of a majority.
     has_changed_members: AtomicBool,
 }
 
@@ -96,8 +97,9 @@ impl Faults {
         are_free
     }
 
-    /// Chooses the target of a fault of this `kind`, and returns the fault with the hosts that it
-    /// occupies. Leaders are preferred, because most other links carry little traffic.
+    /// Chooses the target of a fault of this `kind`. Returns the fault, and the hosts that must be reserved for it so
+    /// that no other fault hits them meanwhile. Leaders are preferred as targets, because the links between followers
+    /// carry little traffic.
     fn aim(&self, kind: Feature) -> Option<(Fault, Vec<Host>)> {
         let World { plan, .. } = self.world;
         let leaders = self.leaders();
@@ -150,8 +152,8 @@ impl Faults {
     }
 
     fn strike(&self, kind: Feature, fault: Fault) {
-        // These faults are injected while the commands of a beat are in flight. The episode is
-        // recorded just before the beat, so that the clients of that beat can see it.
+        // Pauses, kills and stops are timed to hit while the commands of a beat are in flight. The fault is recorded
+        // just before the beat, so that the clients that send at that beat already know of it.
         let is_at_beat = matches!(fault, Fault::Pause(_) | Fault::Kill(_) | Fault::Stop(_));
         if is_at_beat {
             sleep(time_to_beat().saturating_sub(BEFORE_BEAT));
@@ -247,8 +249,8 @@ impl Faults {
         true
     }
 
-    /// A node that has lost its directory does not count towards a majority until it is replaced,
-    /// so its fault lasts until then.
+    /// Waits until all nodes are healthy voters again, or until the time limit. A node that has lost its directory does
+    /// not count towards a majority until it is replaced, so its fault is considered active until then.
     fn wait_for_replacement(&self) {
         let is_voter =
             |&node: &Host| Operator::at(node).health().is_ok_and(|it| it.readiness.is_sound_voter);
@@ -314,8 +316,8 @@ impl Faults {
         sleep(secs(5));
     }
 
-    /// Removes a group while `node` is cut off from that group's leader. The node then learns of
-    /// the removal before it has received the group's last pub/sub messages.
+    /// Removes a Raft group while the link between `node` and that group's leader is cut. The node therefore learns of
+    /// the removal before it has received the last pub/sub messages in the group's log.
     fn remove_past_cut_link(&self, node: Host) -> Option<()> {
         let Health { groups, .. } = Operator::at(node).health().ok()?;
         let mut led =
@@ -340,8 +342,8 @@ impl Faults {
         Some(())
     }
 
-    /// Moves slots while the link between `node` and `other` is cut. The move must complete only if
-    /// the cluster was healthy before, and the cut link remains its only fault.
+    /// Migrates slots while the link between `node` and `other` is cut. The migration is required to complete only if
+    /// the cluster was healthy before, and no other fault occurs meanwhile.
     fn move_past_cut_link(&self, node: Host, other: Host) -> Option<()> {
         let third = self.world.plan.nodes.iter().find(|third| ![node, other].contains(third));
         let operator = Operator::at(*third.expect("a cluster has three nodes"));

@@ -1,4 +1,5 @@
-//! [`Feature`]: one thing that a run may or may not have. A seed draws a set of them.
+//! [`Feature`]: a workload, a kind of fault or a property of the environment that a run can have. Each seed selects its
+//! own set of features.
 
 use std::fmt;
 use std::str::FromStr;
@@ -29,7 +30,7 @@ macro_rules! features {
             /// All kinds of faults.
             pub const FAULTS: &[Self] = &[$(Self::$fault,)+];
             const ALL: &[Self] = &[$(Self::$workload,)+ $(Self::$fault,)+ $(Self::$property,)+];
-            /// Each property of the environment, and how many seeds in a thousand draw it.
+            /// Each property of the environment, with the probability in permille that a seed selects it.
             const ENVIRONMENT: &[(Self, u64)] = &[$((Self::$property, $permille),)+];
 
             /// Its name on the command line.
@@ -108,7 +109,7 @@ features! {
         Groups "groups" 300,
         /// Each additional group has replicas on only three of the nodes.
         LimitedReplicas "limited-replicas" 100,
-        /// Up to twenty gateways. Seeds with large values draw it more often.
+        /// The run has up to twenty gateways. Seeds whose workloads use large values select this more often.
         ManyGateways "many-gateways" 100,
         /// The nodes find each other, as with `--members`.
         MemberList "member-list" 400,
@@ -131,15 +132,17 @@ features! {
     }
 }
 
-/// How many workloads and kinds of faults a seed draws. Runs without faults give the strictest check of availability.
+/// The possible numbers of workloads in a run. Each seed picks one of them, and picks the number of fault kinds from
+/// the next list. Runs without faults give the strictest check of availability.
 const WORKLOAD_COUNTS: [usize; 6] = [2, 3, 4, 6, 8, 12];
 const FAULT_COUNTS: [usize; 8] = [0, 0, 1, 2, 2, 3, 5, 8];
 
 /// The workloads that put a load on every gateway. The others use two gateways, or send only small commands.
 const WORKLOADS_AT_ALL_GATEWAYS: [Feature; 2] = [Feature::LargeReads, Feature::LargeWrites];
 
-/// The share of seeds with such a workload, in permille, that select [`Feature::ManyGateways`]. In
-/// other seeds most of the gateways would be nearly idle, and would only slow the run down.
+/// The probability, in permille, that a seed selects [`Feature::ManyGateways`] if it has one of the
+/// `WORKLOADS_AT_ALL_GATEWAYS`. With other workloads most of the gateways would be nearly idle, and would only slow the
+/// run down.
 const BUSY_GATEWAYS_PERMILLE: u64 = 650;
 
 impl Feature {
@@ -150,7 +153,8 @@ impl Feature {
             Self::Bucket => &[Self::Restores],
             Self::CutLinkUnderMove | Self::CutLinkUnderRemoval => &[Self::Groups],
             Self::RemovedGuest | Self::Rotation => &[Self::MemberList],
-            // A node lags, or needs a snapshot, only after much has been written.
+            // These faults make a node lag or need a snapshot only if much is written meanwhile. The `ballast` workload
+            // provides those writes.
             Self::FullDisk | Self::SlowSnapshot => &[Self::Ballast],
             Self::EmptyDirectory => &[Self::Ballast, Self::MemberList],
             Self::LimitedReplicas => &[Self::Groups, Self::MoreNodes],

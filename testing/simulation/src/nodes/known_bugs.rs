@@ -1,8 +1,8 @@
 //! The bugs that the simulation finds and that are not fixed yet.
 //!
-//! A run that fails only because of such a bug is an expected failure: it is reported, but does not
-//! fail a campaign or a test. Each entry also hides any other bug with the same invariant and
-//! features, so keep it as narrow as possible.
+//! A run that fails only because of such a bug is an expected failure: it is reported, but does not fail a campaign or
+//! a test. An entry in the list also hides any other bug that violates the same invariant with the same features. So
+//! make each entry as specific as possible.
 
 use super::features::{Feature, Features};
 use crate::engine::invariant::Invariant;

@@ -64,7 +64,9 @@ impl Machines {
                 let recent_faults = self.world.faults_during(now.saturating_sub(secs(2))..now);
                 let is_due = match end {
                     Ok(()) => recent_faults.contains(&Fault::Stop(host)),
-                    // A guest that executes a long command learns of its removal only afterwards.
+                    // Only the guest, the extra node that a fault adds and removes, may exit with this error. It can do
+                    // so long after its removal, because it does not learn of the removal while it executes a long
+                    // command.
                     Err(Error::MustRejoin) => host == GUEST,
                     Err(_) => recent_faults.contains(&Fault::FullDisk(host)),
                 };
@@ -115,7 +117,7 @@ impl Machines {
     pub(super) fn kill(&self, host: Host) {
         self.check_memory(host);
         host.kill();
-        // Replace the handle, because a killed thread may still hold its lock.
+        // Replace the node's `Handle`, because one of the killed threads may have held the lock inside it.
         self.handles.lock().insert(host, Handle::default());
     }
 
@@ -123,7 +125,8 @@ impl Machines {
         std::fs::remove_dir_all(self.directory(host)).expect("the node has made its directory");
     }
 
-    /// Moves the directory of each host to the previous host. All nodes must be down.
+    /// Moves the data directory of each host to the host before it, so that each node restarts at another node's
+    /// address. All nodes must be down.
     pub(super) fn rotate_directories(&self) {
         let mut paths: Vec<_> =
             self.world.plan.nodes.iter().map(|&host| self.directory(host)).collect();

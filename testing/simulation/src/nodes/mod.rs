@@ -1,13 +1,13 @@
 //! Whole nodes, as `oarlock serve` runs them, on the simulated operating system of
 //! `oarlock-kernel`.
 //!
-//! Nothing of a node is replaced: it has its threads, its front end, its groups, its discovery and
-//! its files. Clients and an operator use it through TCP, and judge it only by its replies.
+//! No part of a node is mocked. It runs its real threads, Redis front end, Raft groups and discovery, and writes real
+//! files. Simulated clients and an operator connect to it over TCP, and the checks rely only on its replies.
 //!
-//! This is swarm testing (Groce et al., 2012): each seed draws its own subset of the
-//! [`Feature`](features::Feature)s, which are workloads, kinds of faults and properties of the
-//! environment. A run with all features would be slow, and its features would mask each other.
-//! Small random subsets reach each pair of features with little else going on.
+//! This is swarm testing (Groce et al., 2012): each seed draws its own subset of the [`Feature`](features::Feature)s,
+//! which are workloads, kinds of faults and properties of the environment. A run with all features would be slow, and
+//! one feature could prevent the situation in which another triggers a bug. With small random subsets, every pair of
+//! features is eventually tested with little interference from the others.
 //!
 //! Each module depends only on those listed below it:
 //! - `process`: runs a seed in a process of its own.

@@ -1,5 +1,5 @@
-//! The features that are used to search for each mutant. A campaign with random features also finds
-//! the mutants, but takes far longer.
+//! For each mutant (planted bug), the workloads and faults with which the simulation searches for it. A campaign with
+//! random features also finds the mutants, but takes far longer.
 
 use oarlock_kvserver::NodeMistake as It;
 

@@ -67,7 +67,8 @@ impl Operator {
         self.call_groups(None)
     }
 
-    /// Starts `change`, unless another change has been made since the report `before`.
+    /// Starts the group change `change`. The cluster refuses it if the groups have been changed since the report
+    /// `before` was taken.
     pub(super) fn begin(&self, before: &Report, change: GroupChange) -> Result<Report, String> {
         let description = format!("{change:?} at {}", name_of(self.node));
         let result = self.call_groups(Some((before.settled, change)));
@@ -105,7 +106,8 @@ impl Operator {
         }
     }
 
-    /// Makes a backup. If it is not a consistent cut across all groups, returns the reason.
+    /// Makes a backup in `destination`. A backup should be a *consistent cut*, which captures all Raft groups at the
+    /// same point in time. If this one is not, returns the reason.
     pub(super) fn back_up(&self, destination: &Path) -> Result<Option<NoCut>, backup::Error> {
         let incomplete = Incomplete::begin(destination)?;
         let source = Source::new(Arc::clone(&self.end) as _, BACKUP_TIME_MAX, &|_| {});

@@ -123,7 +123,8 @@ fn prepare_clients(world: &'static World, machines: &'static Machines) {
     }
 }
 
-/// Sets the bandwidth of the links that `plan` makes slow. A gateway shares its machine with its clients.
+/// Sets the bandwidth of the links that `plan` makes slow. The links between a gateway and its clients are never
+/// limited, as if they ran on the same machine.
 fn limit_bandwidth(plan: &Plan, bytes_per_second: Option<u64>) {
     let mut far_ends: Vec<Host> = Vec::new();
     if plan.has(Feature::SlowClientLinks) {

@@ -7,7 +7,8 @@ use oarlock_sync::random::SplitMix64;
 
 use super::features::{Feature, Features};
 
-/// The nodes are on hosts 1 and up. The operator is on host 0, whose links are never cut or slow.
+/// The host number of the first gateway. The nodes are on hosts 1 and up. The operator is on host 0, whose links are
+/// never cut or slowed down.
 const FIRST_GATEWAY: u8 = 11;
 const GATEWAYS_MAX: u8 = 20;
 const FIRST_CLIENTS: u8 = 100;
@@ -18,27 +19,29 @@ pub(super) const GUEST: Host = Host::new(9);
 /// The host of the mock S3 service.
 pub(super) const BUCKET: Host = Host::new(200);
 
-/// Most workloads have clients at no more than this many gateways, because they start several
-/// threads for each.
+/// Most workloads connect to at most this many of the gateways. A workload starts several threads for each gateway that
+/// it uses, which slows the run down.
 const BUSY_GATEWAYS_MAX: usize = 2;
 
 const STEP_TIME: Duration = Duration::from_nanos(20);
 
-/// The step time of a slow CPU, on which a script can take 9 s within the default step limit. At
-/// normal speed, a script would first have to earn extra budget by reading a large backlog, which
-/// costs real time at every replica.
+/// The virtual time of one script step (the unit of a script's work) on a slow CPU. With it, a script can run for 9 s
+/// within the default step limit. On a normal CPU, a script could run that long only by reading a lot of data, which
+/// raises its limit. That would cost real time at every replica.
 const SLOW_STEP_TIME: Duration = Duration::from_nanos(300);
 
 pub(super) fn is_gateway(host: Host) -> bool {
     (FIRST_GATEWAY..FIRST_GATEWAY + GATEWAYS_MAX).contains(&host.number())
 }
 
-/// Every second gateway acts as a restricted user. The others act as the default user.
+/// Whether the gateway on `host` authenticates to the nodes as the ACL user with limited permissions. Every second
+/// gateway does, and the others use the default user.
 pub(super) fn is_restricted_gateway(host: Host) -> bool {
     is_gateway(host) && (host.number() - FIRST_GATEWAY).is_multiple_of(2)
 }
 
-/// Each workload has a host for its clients, and so its own links to the nodes.
+/// The host on which the clients of `workload` run. Each workload has its own host, and therefore its own network links
+/// to the nodes.
 pub(super) fn host_of(workload: Feature) -> Host {
     Host::new(FIRST_CLIENTS + workload as u8)
 }

@@ -24,16 +24,18 @@ use crate::mutant::Mutant;
 
 const PROGRAM: &str = "oarlock-sim";
 
-/// A thread that spins without a system call stops the virtual clock, so only a CPU limit on the
-/// real process can stop it.
+/// A shell script that runs the child with a limit on its CPU time. If a thread spins without making a system call, the
+/// virtual clock stops, and no virtual timeout can fire. Only a limit on the real process can end such a run.
 const WITH_CPU_LIMIT: &str = r#"ulimit -t 300; exec "$0" "$@""#;
 
-/// Only one thread runs at a time, so one arena suffices. Keeping freed memory saves the page faults of large values.
+/// Settings that make glibc's `malloc` faster for the simulation. One arena suffices, because only one thread runs at a
+/// time. Freed memory is kept instead of returned to the system, which avoids page faults when large values are
+/// allocated again.
 const MALLOC_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=1073741824";
 
-/// The name of the run's folder. It has the same length in every run, because messages between
-/// nodes may contain it. It is first used before the simulation begins, so it has the real process
-/// id.
+/// The name of the run's folder, which contains the process id. The id is padded to a fixed length: messages between
+/// nodes may contain the name, and their sizes must be the same in every run. The name is computed before the
+/// simulation begins, so the id is the real one and not a simulated one.
 static FOLDER_NAME: LazyLock<String> = LazyLock::new(|| format!("{PROGRAM}-{:010}", process::id()));
 
 /// What the child reports.
@@ -86,8 +88,9 @@ fn program() -> PathBuf {
 /// The body of the child: runs `seed` of [`Subject::Nodes`](crate::Subject::Nodes), and ends the process.
 #[doc(hidden)]
 pub fn run_nodes_and_exit(seed: u64, features: Features, mutant: Option<Mutant>, show: bool) -> ! {
-    // A campaign that is killed must not leave its seeds running. Linux sends this signal when the thread that has
-    // started this process ends, and that thread waits for this process.
+    // Make Linux kill this process when its parent dies, so that a killed campaign leaves no seeds running. Strictly,
+    // the signal is sent when the parent's spawning thread ends. That is safe, because that thread waits for this
+    // process.
     set_parent_process_death_signal(Some(Signal::KILL)).expect("the signal is valid");
 
     if let Some(mutant) = mutant {
@@ -136,11 +139,11 @@ fn remove_abandoned_folders(parent: &Path) {
 }
 
 fn exit(world: &World, panic: Option<String>) -> ! {
-    // No thread waits while it holds one of these locks. However, a failed check panics while
-    // holding the `checks` lock, so that one needs `try_lock`.
+    // Taking these locks cannot block, because no simulated thread is suspended while it holds one. The exception is
+    // `checks`: a failed check panics while it holds that lock, so that one is taken with `try_lock`.
     let mut ending = Ending {
         failures: world.violations.lock().values().cloned().chain(panic).collect(),
-        // A run that ended early has not made its final checks, so it covers nothing.
+        // A run that ended early has not made its final checks, so it does not count towards the coverage.
         covered: if world.is_before(Phase::Healed) {
             Vec::new()
         } else {
@@ -152,8 +155,8 @@ fn exit(world: &World, panic: Option<String>) -> ! {
     };
     ending.counters.add(Counter::Seeds, ending.failures.is_empty().into());
 
-    // A panic inside the simulated kernel happens on a thread that counts as a real one, and so has
-    // no host.
+    // Do this only on a simulated thread. If the panic came from inside the simulated kernel, the thread is temporarily
+    // treated as a real one, and has no host.
     if Host::current().is_some() {
         ending.fingerprint = oarlock_kernel::fingerprint();
         ending.counters.add(Counter::Events, oarlock_kernel::switches());

@@ -1,4 +1,5 @@
-//! What all threads of a run share: the plan, the phase, the record of the faults and excuses, and the counts.
+//! The state that all threads of a run share: the run's parameters, its current phase, the event counters, and a record
+//! of when each fault and each documented exception (`Excuse`) was in effect.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -40,10 +41,11 @@ pub(super) enum Fault {
     CutLink(Host, Host),
     /// The packets from the first host to the second are lost.
     CutLinkOneWay(Host, Host),
-    /// A link between two leaders is cut, and stays so until slots have moved.
+    /// The link between two nodes that lead groups is cut. A slot migration is then started, and the link stays cut
+    /// until the migration ends.
     CutLinkUnderMove(Host, Host),
-    /// The node's link to the leader of a group other than the first is cut, until that group has
-    /// been removed.
+    /// The link between this node and the leader of a Raft group is cut, and stays cut while that group is removed. The
+    /// group is never group 1, which cannot be removed.
     CutLinkUnderRemoval(Host),
     /// The node reaches no other node, but its clients reach it.
     Isolation(Host),
@@ -58,13 +60,14 @@ pub(super) enum Fault {
     SlowDisk(Host),
     /// The node is down for a while, and then its disk writes snapshots slowly.
     SlowSnapshot(Host),
-    /// The node comes back with an empty directory, writes its first snapshot slowly, and vanishes meanwhile.
+    /// The node restarts with an empty data directory, and writes its first snapshot slowly. During that write it is
+    /// cut off from its clients and killed, as in `Vanishing`.
     EmptyDirectory(Host),
     /// All nodes are killed, and restart at each other's addresses. The given host loses its
     /// directory in between.
     Rotation(Host),
-    /// An additional node joins, although it is only in its own member list. An operator removes
-    /// it, and it keeps running.
+    /// An additional node (the *guest*) joins the cluster, although the other nodes' member lists do not include it. An
+    /// operator then removes it from the cluster, but its process keeps running.
     RemovedGuest,
     Overload(Host),
     WrongClock(Host),
@@ -83,7 +86,8 @@ pub(super) enum Outage {
 }
 
 impl Fault {
-    /// Whether the node's threads may not run when they should, or its packets may not reach its clients.
+    /// Whether this fault can delay `node`, either by keeping its threads from running or by keeping its packets from
+    /// reaching its clients.
     pub(super) fn delays(self, node: Host) -> bool {
         use Fault::{EmptyDirectory, Overload, Pause, SlowDisk, Vanishing};
         matches!(self, Pause(it) | Vanishing(it) | EmptyDirectory(it) | SlowDisk(it) | Overload(it) if it == node)
@@ -111,8 +115,8 @@ pub(super) struct World {
     pub(super) episodes: Mutex<Vec<Episode>>,
     pub(super) counters: Mutex<Counters>,
     pub(super) checks: Mutex<Checks>,
-    /// The violations that do not stop the run. Only the first is kept for each combination of
-    /// invariant and known bug.
+    /// The violations that are reported at the end of the run, instead of stopping it. The key is the invariant and the
+    /// known bug that explains the violation, if any. Only the first message for each key is kept.
     pub(super) violations: Mutex<BTreeMap<(Invariant, Option<&'static str>), String>>,
     /// A workload holds this lock while it has `maxmemory` set.
     pub(super) maxmemory_turn: Mutex<()>,
@@ -178,7 +182,8 @@ impl World {
         }
     }
 
-    /// Records for the coverage that the workload of the current thread sends a request.
+    /// Records that the current thread's workload is sending a request now. The coverage tables are computed from these
+    /// records.
     pub(super) fn record_request(&self) {
         if let Some(workload) = Host::current().and_then(workload_at) {
             let now = elapsed();
@@ -186,7 +191,8 @@ impl World {
         }
     }
 
-    /// Makes `excuse` apply from now until it is ended with the returned value.
+    /// Starts a period in which the checks accept the failures that `excuse` permits. The caller ends the period
+    /// through the returned value.
     pub(super) fn begin_excuse(&self, excuse: Excuse) -> OpenExcuse<'_> {
         let mut excuses = self.excuses.lock();
         excuses.push((excuse, elapsed()..Duration::MAX));
@@ -199,12 +205,13 @@ impl World {
         excuses.iter().any(|it| it.0 == excuse && overlap(&it.1, &time)).then_some(excuse)
     }
 
-    /// Returns an excuse for a key with an expiry disappearing early, if eviction was ever enabled.
+    /// Returns `Excuse::Eviction` if an eviction policy has been enabled at any time in this run. A key with a TTL may
+    /// then legitimately disappear early.
     pub(super) fn eviction(&self) -> Option<Excuse> {
         self.excuse(Excuse::Eviction, Duration::ZERO..elapsed())
     }
 
-    /// Returns an excuse for a healthy node exceeding a time bound during `time`, if there is one.
+    /// Returns the documented exception, if any, that allows a node without faults to miss a time bound during `time`.
     pub(super) fn slowdown(&self, time: Range<Duration>) -> Option<Excuse> {
         self.plan
             .may_congest_links()
@@ -212,21 +219,22 @@ impl World {
             .or_else(|| self.long_command(time))
     }
 
-    /// Returns an excuse if a script that takes seconds may have delayed a node during `time`.
-    /// Scripts take that long only on the slow CPU of [`Feature::LongScripts`].
+    /// Returns `Excuse::LongCommand` if a script that runs for seconds may have delayed a node during `time`. Scripts
+    /// take that long only on the slow CPU that [`Feature::LongScripts`] gives the nodes.
     pub(super) fn long_command(&self, time: Range<Duration>) -> Option<Excuse> {
         if !self.plan.has(Feature::LongScripts) {
             return None;
         }
 
-        // A replica that catches up after a fault executes the earlier scripts.
+        // If there has been a fault, consider all scripts since the start of the run. A replica that catches up after a
+        // fault executes old scripts, and is delayed by them now.
         let may_replay = !self.faults_during(Duration::ZERO..time.end).is_empty();
         let start = if may_replay { Duration::ZERO } else { time.start };
         self.excuse(Excuse::LongCommand, start..time.end)
     }
 
-    /// The faults of the cluster that lasted during any part of `time`. The bucket is not part of the cluster, and its
-    /// outages must not affect any client.
+    /// The faults of the cluster that were in effect during any part of `time`. Outages of the S3 bucket are not
+    /// included, because they must not affect any client.
     pub(super) fn faults_during(&self, time: Range<Duration>) -> Vec<Fault> {
         let episodes = self.episodes.lock();
         let faults = episodes.iter().filter(|it| overlap(&it.time, &time)).map(|it| it.fault);

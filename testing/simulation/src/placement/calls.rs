@@ -1,6 +1,7 @@
 //! Calls to a group, from a node to the replica that it believes to be the leader.
 //!
-//! The store's own sessions are not used. So a call that the network duplicates is executed twice.
+//! These calls do not use the store's sessions, which would deduplicate them. So a call that the network duplicates is
+//! executed twice, and the sharding code must tolerate that.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -23,7 +24,8 @@ use crate::engine::random::{Draw, millis, secs};
 
 /// The pause before a call that has had no effect is sent again.
 const RETRY_PAUSE: Range<Duration> = millis(20)..millis(400);
-/// The share of calls that go to a random desired replica, although a leader is known.
+/// The share of calls that ignore the known leader, and go to a random one of the replicas that the controller has
+/// planned for the group.
 const GUESS_PERMILLE: u64 = 50;
 const LATE_COPY_DELAY: Range<Duration> = millis(50)..secs(5);
 
@@ -32,7 +34,8 @@ impl World {
         Ticket { caller, node, attempt: self.new_number() }
     }
 
-    /// Sends `request` to `group`. The caller gets an [`Event::Retry`] even if the call is lost.
+    /// Sends `request` to `group`. An [`Event::Retry`] is always delivered to the caller, so it can try again even if
+    /// the call is lost.
     pub(super) fn call(&mut self, ticket: Ticket, group: GroupId, request: ShardRequest) {
         if self.send_call(ticket, group, Some(request)) {
             self.engine.schedule(CALL_TIMEOUT, Event::Retry(ticket));
@@ -84,7 +87,8 @@ impl World {
         }
     }
 
-    /// Sends a delayed duplicate of `request` to `group` now, from the nodes that lead the group.
+    /// Sends a duplicate of the earlier `request` to `group`, as if it had been delayed until now. One copy is sent
+    /// from each node that leads the group.
     pub(super) fn repeat_at(&mut self, group: GroupId, request: ShardRequest) {
         let request = Rc::new(request);
         for node in self.leaders(group) {
@@ -159,7 +163,8 @@ impl World {
         self.engine.elapsed() * CLOCK_SPEED
     }
 
-    /// The leader `run` advances its group's clock, if a key or a lease has a deadline.
+    /// Makes the leader replica `run` append an entry that advances its group's replicated clock. This happens only if
+    /// a key or the lease of a popped job is waiting to expire.
     pub(super) fn tick(&mut self, run: Run) {
         let time = self.store_time();
         if self.replica(run).is_some_and(|it| it.peer.machine().timing().next_deadline.is_some()) {
@@ -172,8 +177,9 @@ impl World {
     }
 }
 
-/// A leader's timestamp. The leader has no reading of its predecessor's clock, so a group's clock
-/// stops during a leader change, and falls behind the clocks of other groups.
+/// Returns the timestamp that `leader` attaches to an entry. In this simulation, a new leader never knows the clock of
+/// its predecessor. A group's replicated clock therefore stands still during a leader change, and falls behind the
+/// clocks of other groups.
 fn stamp(leader: &Peer<KvMachine>, time: Duration) -> Stamp {
     NodeClock::default().stamp(leader.current_term(), Now { monotonic: time, wall: time })
 }

@@ -11,15 +11,17 @@ use oarlock_sync::random::SplitMix64;
 use crate::engine::network::NetworkConfig;
 use crate::engine::random::{Draw, millis, secs};
 
-/// The slots are divided into this many shards, so that a change has only a few moves.
+/// The hash slots are divided into this many equal ranges (*shards*), which are always migrated as a whole. That keeps
+/// the number of migrations per change small.
 pub(super) const SHARDS: u16 = 12;
 /// The clients use this many keys.
 pub(super) const KEYS: usize = 24;
-/// This many clients work all the time. The others write only to slots that are being copied.
+/// The number of clients that send requests all the time. The remaining clients write only to slots that a migration is
+/// currently copying.
 pub(super) const STEADY_CLIENTS: usize = 2;
 pub(super) const CLIENTS: usize = 4;
-/// The stores' clocks run this many times as fast as the network, so that leases expire during slot
-/// migrations.
+/// The clocks of the stores run this many times as fast as the simulation's clock. That makes the leases of popped jobs
+/// short enough to expire during a slot migration.
 pub(super) const CLOCK_SPEED: u32 = 5;
 /// A call that has had no reply for this long has failed.
 pub(super) const CALL_TIMEOUT: Duration = millis(1_500);
@@ -31,8 +33,9 @@ pub(super) enum FaultKind {
     PowerCut,
     Isolate,
     Partition,
-    /// The node gets no entries of the first group, so that its desired placement lags. Meanwhile,
-    /// it is made the leader of its other groups.
+    /// The node receives no log entries of group 1, which holds the controller's plan of where replicas belong. The
+    /// node's copy of that plan becomes stale. Meanwhile, the node is made the leader of its other groups, so that it
+    /// acts on the stale plan.
     Lag,
     /// The node starts again without the folder of one group.
     LoseFolder,
@@ -62,7 +65,8 @@ pub(super) struct RunConfig {
     /// How many zones there are. With 0, the nodes have no zone.
     pub(super) zones: u64,
     pub(super) replace_after: Duration,
-    /// The longest time between two ticks of a node's supervisor and surveyor.
+    /// The longest time between two runs of a node's periodic work: managing its replicas (the supervisor) and polling
+    /// the other nodes (the surveyor).
     pub(super) tick_interval_max: Duration,
     /// With 1, a page holds a single record.
     pub(super) page_bytes: u32,
@@ -84,9 +88,11 @@ pub(super) struct RunConfig {
 #[derive(Clone, Debug)]
 pub(super) struct FaultConfig {
     pub(super) interval_max: Duration,
-    /// Each fault is drawn from this list, in which a kind may occur several times or never.
+    /// The list from which the kind of each fault is drawn at random. A kind that occurs several times is more likely,
+    /// and a kind that is missing never happens in this run.
     pub(super) kinds: Vec<FaultKind>,
-    /// The share of the controller's steps after which a fault strikes at once.
+    /// The probability, in permille, that a step of a migration or of a replica move is immediately followed by a
+    /// fault.
     pub(super) after_step_permille: u64,
     /// The share of calls that arrive once more, seconds later.
     pub(super) late_copy_permille: u64,
@@ -149,13 +155,13 @@ impl RunConfig {
     }
 }
 
-/// The options of a replica. All groups have the slow heartbeats that production uses for groups
-/// other than the first.
+/// The Raft options of a replica. In production, every group except group 1 has a long heartbeat interval. Here, all
+/// groups use that interval.
 pub(super) fn raft_options(seed: u64, may_found: bool) -> Options {
     Options {
         heartbeat_interval: millis(250),
         election_timeout: millis(750)..=secs(1),
-        // Seed 0 would make the peer take its seed from the system.
+        // Avoid the seed 0, which would make the peer pick a random seed and so break determinism.
         seed: seed | 1,
         may_found,
         append_entries_max: 32,

@@ -1,6 +1,8 @@
-//! Applies each committed entry to its group's reference store, and checks what the entry has done.
+//! Applies each committed entry to its group's *reference store*, and checks the entry's effects. The reference store
+//! is an additional copy of the group's state machine that suffers no faults.
 //!
-//! A replica may apply many entries in one step. The reference shows the state after each of them.
+//! The real replicas cannot be used for these checks, because a replica may apply many entries in one step. The
+//! reference store shows the state after each single entry.
 
 use std::collections::BTreeSet;
 
@@ -26,8 +28,8 @@ use crate::queues::model::{ActionId, Applied};
 use crate::queues::observation::Observation;
 
 impl World {
-    /// Copies the unapplied entries of the leader `run`. They must be copied in advance, because
-    /// the step that applies an entry may also compact it.
+    /// Copies the entries that the leader replica `run` has not applied yet, for later use by the reference store. They
+    /// must be copied in advance, because the step that applies an entry may also compact it out of the log.
     pub(super) fn note_unapplied_entries(&mut self, run: Run) {
         let peer = &self.nodes[&run.node].replica(run.group).expect("it runs").peer;
         let record = self.records.groups.entry(run.group).or_default();
@@ -105,8 +107,9 @@ impl World {
         }
     }
 
-    /// Called when `group` has replied to a migration step with `progress`. If the step released or
-    /// installed slots, a delayed duplicate of a random earlier step is sent.
+    /// Called when `group` has executed a step of a slot migration, with the result `progress`. Checks that the step
+    /// was not wrongly refused. If the step has changed which slots the group owns, also sends a delayed duplicate of a
+    /// random earlier step, which must have no effect.
     fn on_step(
         &mut self,
         group: GroupId,
@@ -145,8 +148,9 @@ impl World {
         }
     }
 
-    /// Called when the command in `op` has started a slot migration. Sends a delayed completion
-    /// report for the previous migration.
+    /// Called when the command in `op` has started a slot migration. Checks that the same command has not started one
+    /// before. Also sends a delayed duplicate of the previous migration's completion report, which must not complete
+    /// the new migration.
     fn on_change_begun(&mut self, op: Op) {
         let Op::Sharded { call, .. } = op else { unreachable!("{op:?} is no command") };
         let is_new = self.records.changes.insert(call);
@@ -190,8 +194,9 @@ impl World {
         }
     }
 
-    /// Compares the replica `run` with the reference once it has caught up: after its start, and after each
-    /// snapshot that it has taken or installed.
+    /// Compares the state of the replica `run` with the group's reference store, if the replica has applied the same
+    /// entries. The comparison is made once after the replica starts, and once after each snapshot that it takes or
+    /// installs.
     pub(super) fn compare_with_reference(&mut self, run: Run) {
         let record = &self.records.groups[&run.group];
         let node = self.nodes.get_mut(&run.node).expect("nodes are never forgotten");

@@ -8,8 +8,8 @@ use oarlock_raft::{Index, PeerId};
 use oarlock_shards::GroupId;
 use oarlock_shards::rules::{NodeReport, Output, ProcessId, ShardRequest};
 
-/// Identifies one run of a replica, from its start until it stops. Events for a stopped run are
-/// dropped.
+/// Identifies one incarnation of a replica, from its start until it stops. Events for an incarnation that has stopped
+/// are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
     pub(super) node: PeerId,
@@ -34,7 +34,7 @@ pub(super) enum Caller {
     Client(usize),
     /// The migration with this position in the node's migrator.
     Migration(usize),
-    /// A newly started process that must catch up with the first group.
+    /// A newly started node process, which must catch up with group 1 (the cluster's metadata) before it acts.
     StartingProcess(ProcessId),
     /// A node that sends a command without waiting for the reply.
     FireAndForget,
@@ -72,7 +72,7 @@ pub(crate) enum Event {
     SnapshotWritten(Run),
     Timer(Run),
 
-    /// A call arrives at `replica`. Without a request, it asks for the read index.
+    /// A call arrives at `replica`. If the call carries no request, it asks the replica for its read index.
     Call {
         ticket: Ticket,
         group: GroupId,
@@ -80,7 +80,7 @@ pub(crate) enum Event {
         request: Option<Rc<ShardRequest>>,
     },
     CallEnded(Ticket, Outcome),
-    /// A copy of an earlier call leaves `node`. No caller waits for its answer.
+    /// `node` sends a delayed duplicate of an earlier call. No caller waits for the reply.
     LateCopy {
         node: PeerId,
         group: GroupId,
@@ -89,7 +89,8 @@ pub(crate) enum Event {
     /// The caller tries again, unless this attempt has been answered.
     Retry(Ticket),
 
-    /// A periodic tick of the supervisor and the surveyor of a process.
+    /// A node process does its periodic work: it manages its replicas (the supervisor) and polls the other nodes (the
+    /// surveyor).
     SupervisorTick(PeerId, ProcessId),
     ReportQuestion {
         from: (PeerId, ProcessId),
@@ -111,8 +112,8 @@ pub(crate) enum Event {
     Fault,
     /// A fault that follows a step of the controller.
     FaultAt(PeerId),
-    /// The leaders of all groups except the first transfer their leadership to this node, if it is
-    /// a voter.
+    /// The leader of each group except group 1 transfers its leadership to this node, if the node is a voter in that
+    /// group.
     Elect(PeerId),
     Start(PeerId),
     /// A node that was removed is stopped permanently.

@@ -1,8 +1,8 @@
 //! Starts and stops nodes, and injects the faults.
 //!
-//! In most runs, data loss leaves a majority of each bootstrapped group intact. A majority can be
-//! lost in the other runs, or when a loss coincides with a membership change that cannot know about
-//! it yet. The run then checks only safety, and not liveness.
+//! In most runs, faults never destroy the data of a majority of a bootstrapped group. The remaining runs allow that. A
+//! majority can also be lost in any run, if a data loss coincides with a membership change that does not know about the
+//! loss yet. Once a majority is lost, the run checks only safety, and not liveness.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -26,13 +26,16 @@ const LATE_RESTART_DELAY: Range<Duration> = secs(10)..secs(16);
 const LATE_RESTART_PERMILLE: u64 = 100;
 const CUT_DURATION: Range<Duration> = millis(50)..secs(5);
 const LAG_DURATION: Range<Duration> = secs(1)..secs(10);
-/// Roughly the time between one group releasing slots and another installing them.
+/// In a slot migration, roughly the time from the source group giving up the slots until the destination group starts
+/// serving them.
 const HAND_OVER_TAKES: Duration = millis(10);
-/// The share of releases after which the migrator restarts, as it does under a new leader.
+/// The probability, in permille, that the migrator restarts right after a source group has given up its slots. A real
+/// migrator restarts like that when group 1 elects a new leader.
 const NEW_MIGRATOR_PERMILLE: u64 = 150;
 /// A write that is in progress at a crash ends within this many disk operations.
 const CRASH_WITHIN_OPERATIONS: u64 = 6;
-/// Each power cut draws from this list the share of unsynced writes that survive.
+/// The possible shares, in permille, of unsynced writes that survive a power cut. Each power cut picks one of them at
+/// random.
 const SURVIVING_PERMILLE: [u64; 4] = [0, 100, 500, 900];
 
 impl World {
@@ -48,8 +51,8 @@ impl World {
         let stored: Vec<(GroupId, PeerId)> = others.map(|(group, it)| (*group, it.id)).collect();
         self.engine.record("START", &[id.0], format_args!("S{id} in {:?}", self.nodes[&id].zone));
 
-        // A node may bootstrap only if the cluster does not exist yet. A node that joins later
-        // knows no member.
+        // A node may bootstrap group 1 only if the cluster does not exist yet. The initial nodes start with each other
+        // as voters, while a node that is added later starts with an empty configuration.
         let may_found = self.records.groups.get(&FIRST).is_none_or(|it| !it.is_bootstrapped);
         let founders = (1..=self.config.size).map(PeerId).filter(|_| id.0 <= self.config.size);
         let first = self.open_replica((FIRST, id), Configuration::of_voters(founders), may_found);
@@ -98,8 +101,8 @@ impl World {
         self.engine.schedule_within(delay, Event::Start(id));
     }
 
-    /// Stops a removed node permanently. That counts as data loss only if the node was replaced
-    /// without a drain.
+    /// Stops a removed node permanently. Normally its replicas have been moved to other nodes first. If the node was
+    /// replaced without that step, its replicas are recorded as lost.
     pub(super) fn decommission(&mut self, id: PeerId) {
         self.engine.record("STOP", &[id.0], format_args!("S{id} is decommissioned"));
         self.crash(id, false);
@@ -133,8 +136,8 @@ impl World {
         }
     }
 
-    /// Called when `group` has released slots. Sometimes injects a fault, cancels the change or
-    /// restarts the migrator, because random timing would rarely hit this moment.
+    /// Called when `group`, the source of a migration, has given up its slots. Sometimes injects a fault, cancels the
+    /// migration or restarts the migrator now, because random timing would rarely hit this moment.
     pub(super) fn disturb_migration(&mut self, group: GroupId) {
         let leaders = [self.leaders(group), self.leaders(FIRST)].concat();
         self.maybe_schedule_fault(&leaders, HAND_OVER_TAKES);
@@ -183,8 +186,8 @@ impl World {
         self.engine.schedule_within(duration / 4..duration, Event::Elect(victim));
     }
 
-    /// Called when the planner is about to change the replicas of a group on `nodes`. Sometimes
-    /// makes one of those nodes lag, so that it misses the step.
+    /// Called when the planner, which decides where replicas belong, is about to change a group's replicas on `nodes`.
+    /// Sometimes stops one of those nodes from receiving the log of group 1, so that it does not learn of the change.
     pub(super) fn hide_step_from(&mut self, nodes: &[PeerId]) {
         if !self.engine.healed
             && self.engine.random.permille(self.config.faults.after_step_permille)
@@ -223,8 +226,9 @@ impl World {
         self.engine.schedule_within(CUT_DURATION, Event::Reconnect);
     }
 
-    /// Deletes the directory of one group on `victim`. In a run that may lose a majority, all nodes
-    /// except one lose that directory, and the remaining node is down when they restart.
+    /// Deletes the directory of one group on `victim`. In a run that is allowed to lose a majority, this instead
+    /// deletes that group's directory on all nodes except one. The node that keeps its data is down when the others
+    /// restart.
     fn lose_folder(&mut self, victim: PeerId) {
         let groups: Vec<GroupId> = self.nodes[&victim].folders.keys().copied().skip(1).collect();
         let Some(group) = self.pick(&groups) else { return };

@@ -22,8 +22,8 @@ pub(super) struct Replica {
     pub(super) run: Run,
     pub(super) peer: Peer<KvMachine>,
     pub(super) view: GroupView,
-    /// The requests that wait for the peer's reply, keyed by the `reply_to` number that the peer
-    /// was given.
+    /// The incoming requests to which the peer has not replied yet. The key is the `reply_to` number that was passed to
+    /// the peer with the request, and that the peer quotes in its reply.
     pub(super) incoming: BTreeMap<u64, RaftCall>,
     /// When the earliest scheduled timer event is due.
     pub(super) timer: Option<Instant>,
@@ -31,7 +31,8 @@ pub(super) struct Replica {
     pub(super) is_removed: bool,
     /// Whether the peer had a log, or led, after its previous step.
     pub(super) had_log: bool,
-    /// Where its log began when its state was last compared with the reference.
+    /// The last index of the replica's snapshot at the time when its state was last compared with the reference store.
+    /// A different index means that there is a new snapshot, so the comparison is due again.
     pub(super) compared_at_base: Option<Index>,
 }
 
@@ -80,7 +81,8 @@ pub(super) struct Process {
     pub(super) observed: ObservedPlacement,
     /// The nodes to which the surveyor has an outstanding request.
     pub(super) asked: BTreeSet<PeerId>,
-    /// The process takes no step before it has applied the first group's log up to this index.
+    /// The index up to which a newly started process must apply the log of group 1 (the cluster's metadata) before it
+    /// manages any replicas. It is `None` until the process has learned that index.
     pub(super) barrier: Option<Index>,
     pub(super) migrator: Option<Migrator>,
 }
@@ -100,12 +102,12 @@ pub(super) enum Fate {
 pub(super) struct Node {
     pub(super) zone: Option<String>,
     pub(super) fate: Fate,
-    /// The directory of each group. The first group's entry represents the node's own data
-    /// directory.
+    /// The directory of each group. The entry for group 1 stands for the node's whole data directory.
     pub(super) folders: BTreeMap<GroupId, Folder>,
     /// `None` while the node is down.
     pub(super) process: Option<Process>,
-    /// Until this time no request of the first group reaches the node.
+    /// Until this time, the node receives no Raft requests of group 1, so its copy of the cluster's metadata becomes
+    /// stale.
     pub(super) lags_until: Option<Instant>,
 }
 
@@ -129,14 +131,16 @@ impl Node {
         self.replica(group).is_some_and(|it| it.peer.leader() == Some(it.peer.id()))
     }
 
-    /// Whether the node has applied all that the first group had committed when the node started.
+    /// Whether the node has caught up since its start. It must have applied every entry that group 1, which holds the
+    /// cluster's metadata, had committed when the node started.
     pub(super) fn is_current(&self) -> bool {
         let barrier = self.process.as_ref().and_then(|process| process.barrier);
         barrier.zip(self.first()).is_some_and(|(index, first)| first.peer.applied() >= index)
     }
 }
 
-/// A copy of everything that one node knows about the replicas, as input for the planner.
+/// A copy of everything that one node knows about the cluster's replicas. It is the input of the planner, the
+/// production code that decides where replicas belong.
 pub(super) struct ClusterView {
     pub(super) controller: Arc<ClusterController>,
     pub(super) nodes: Configuration,

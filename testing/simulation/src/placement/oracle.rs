@@ -24,7 +24,8 @@ pub(super) struct Write {
 }
 
 pub(super) struct Oracle {
-    /// The values of each key, oldest first, each with the total number of writes when it was set.
+    /// The values that each key has had, oldest first. Each value is stored with the number of writes, to any key, that
+    /// had been executed when it was set.
     versions: BTreeMap<Bytes, Vec<(usize, Value)>>,
     /// In the order of their execution.
     pub(super) writes: Vec<Write>,
@@ -57,7 +58,8 @@ impl Oracle {
         Some(&self.writes[*self.positions.get(&id)?].answer)
     }
 
-    /// Checks the `answer` that `group` has just given to a write. Returns the counter for this kind of write.
+    /// Checks the `answer` that `group` has just given to a write. Returns the statistics counter that the caller
+    /// should increment for this kind of write.
     pub(super) fn check_write(
         &mut self,
         group: GroupId,
@@ -109,8 +111,8 @@ impl Oracle {
         answer
     }
 
-    /// Checks that a read that began after `writes_before` writes returned the value at that time,
-    /// or a later one.
+    /// Checks that a read is not stale. `writes_before` is the number of writes that had been executed when the read
+    /// began. The read must return the value that the key had at that point, or a later one.
     pub(super) fn check_read(
         &self,
         op: &Op,

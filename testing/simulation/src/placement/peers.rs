@@ -71,7 +71,7 @@ impl World {
         self.after_step(run);
     }
 
-    /// Lets the peer of `run` take a `step`, unless that run is over.
+    /// Calls `step` on the Raft peer of the replica `run`. Does nothing if that incarnation of the replica has stopped.
     pub(super) fn step_peer<T>(
         &mut self,
         run: Run,
@@ -148,7 +148,8 @@ impl World {
 
     pub(super) fn on_timer(&mut self, run: Run) {
         let now = self.engine.now;
-        // The event is stale if an earlier timer replaced it and has already fired.
+        // Ignore a stale timer event. An event is stale if the timer was moved to an earlier time, and has already
+        // fired then.
         if self.replica(run).and_then(|it| it.timer.take_if(|due| *due <= now)).is_some() {
             self.step_peer(run, Peer::wake);
         }
@@ -168,7 +169,8 @@ impl World {
         }
     }
 
-    /// Delivers a request, but only to the replica generation that it is addressed to.
+    /// Delivers a Raft request. The request is not delivered if the replica that it addresses has since been replaced
+    /// by a rebuilt one (a new generation) on the same node.
     pub(super) fn on_raft_request(&mut self, call: RaftCall) {
         let group = call.caller.group;
         let now = self.engine.now;

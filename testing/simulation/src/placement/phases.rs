@@ -27,7 +27,7 @@ use crate::engine::random::{millis, secs};
 use crate::queues::model::RETURNED_WITHIN;
 
 const FAULTS_LAST: Duration = secs(20);
-/// After this time, no message from before the healing is in flight.
+/// This long after the faults have ended, every message that was sent during the faults has arrived or been lost.
 const OLD_MESSAGES_LAST: Duration = secs(2);
 /// How long a cluster that has lost a majority keeps running after the faults.
 const LOST_MAJORITY_LASTS: Duration = secs(5);
@@ -172,8 +172,8 @@ impl World {
         }
     }
 
-    /// Requires that no group could transfer its leadership to a node that leads at least two
-    /// groups fewer.
+    /// Checks that leaders are balanced. No group may have a voter on a node that leads at least two groups fewer than
+    /// the node of the group's current leader.
     fn are_leaders_even(&self) -> Demand {
         let groups = self.records.controller.placement.settled.groups();
         let count = |node: PeerId| groups.keys().filter(|it| self.nodes[&node].leads(**it)).count();
@@ -187,9 +187,10 @@ impl World {
         Ok(())
     }
 
-    /// Requires that no single move would improve the placement. A replica must not be able to move
-    /// to a zone that has fewer other replicas of its group. If the zones are equal in that
-    /// respect, it must not be able to move to a node with at least two replicas fewer.
+    /// Checks that replicas are balanced, so that no single move would improve the placement. A move is an improvement
+    /// if the destination zone has fewer other replicas of the same group than the source zone. If the two zones are
+    /// equal in that respect, a move is an improvement if the destination node has at least two replicas fewer than the
+    /// source node.
     fn are_replicas_spread(&self) -> Demand {
         let replica_sets = &self.records.controller.desired().groups;
         let load =
@@ -229,7 +230,8 @@ impl World {
         demand(self.clients.iter().all(|it| it.open.is_none()), || "a request is open".to_owned())
     }
 
-    /// Waits until every abandoned lease must have expired, and checks that its job has returned.
+    /// Checks that each job whose worker never acknowledged it has returned to its queue. First waits until the leases
+    /// of all such jobs must have expired.
     fn check_deliveries_end(&mut self) {
         if self.records.has_lost_majority || self.oracle.queues.are_deliveries_over() {
             return;

@@ -10,8 +10,8 @@ use oarlock_raft::{Configuration, Entry, Index, PeerId, Term};
 use oarlock_shards::GroupId;
 use oarlock_shards::rules::{ClusterController, Command, GroupView, ReplicaSet};
 
-/// A store that applies each entry of a group as soon as any replica has. It never restores a
-/// snapshot.
+/// An additional, fault-free copy of a group's state machine, with which the replicas are compared. It applies each
+/// entry as soon as any replica has applied it, and never restores a snapshot.
 pub(super) struct Reference {
     pub(super) store: KvMachine,
     pub(super) view: GroupView,
@@ -26,7 +26,7 @@ pub(super) struct GroupRecord {
     pub(super) members: Configuration,
     /// The highest term of any leader.
     pub(super) term: Term,
-    /// The configurations that leaders have appended since `members`. Each may come into force.
+    /// The configurations that leaders have appended after the one in `members`. Any of them may still be committed.
     pub(super) proposed: Vec<Configuration>,
     pub(super) applied: Index,
     /// The entries after `applied`, in the log of the latest leader.
@@ -54,9 +54,10 @@ pub(super) struct Records {
     /// The controller's latest state.
     pub(super) controller: Arc<ClusterController>,
     pub(super) groups: BTreeMap<GroupId, GroupRecord>,
-    /// The replicas that were once in the desired placement, and have been dropped from it.
+    /// The replicas that the controller once planned for a group, and has since removed from its plan.
     pub(super) dropped: BTreeSet<(GroupId, PeerId)>,
-    /// The nodes that a leader considered broken, and began to replace in one step.
+    /// The nodes that a leader considered broken, and began to replace without first moving their replicas to other
+    /// nodes.
     pub(super) replaced: BTreeSet<PeerId>,
     /// The encoded commands that have started a slot migration.
     pub(super) changes: BTreeSet<Bytes>,

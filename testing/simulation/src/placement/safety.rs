@@ -17,8 +17,8 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 
-/// A leader may still count on a replica for this long after it was lost. The replica's last reply
-/// may be delayed, and then counts as recent for an election timeout.
+/// For this long after a replica was lost, its leader may still consider it healthy. The replica's last reply may be
+/// delayed in the network, and the leader treats a reply as recent for one election timeout after it arrives.
 const LOSS_UNNOTICED: Duration = secs(3);
 
 impl World {
@@ -74,8 +74,8 @@ impl World {
         );
         let record = self.records.groups.entry(group).or_default();
         let is_again = std::mem::replace(&mut record.is_bootstrapped, true);
-        // The first group may need several elections to bootstrap. That is harmless while nothing
-        // is committed.
+        // A group must be bootstrapped only once. The exception is group 1, which may need several elections to form
+        // the cluster. That is harmless while nothing is committed.
         let is_harmless = !is_again || (group == FIRST && record.commit_index == 0);
         self.engine.require(Invariant::BootstrappedOnce, is_harmless, || {
             format!("S{id} bootstraps {group} a second time")
@@ -213,8 +213,8 @@ impl World {
         }
     }
 
-    /// Checks that a withdrawn change is settled only when its slots are back at their original
-    /// owners, or are being moved back.
+    /// Checks a cancelled change of slot ownership, given the controller's state before and after an entry. The change
+    /// may be marked as finished only when its slots are back at their original owners, or are being moved back.
     fn check_withdrawal(&mut self, former: &ClusterController, latest: &ClusterController) {
         if former.direction() != Direction::Withdrawing {
             return;
@@ -237,8 +237,8 @@ impl World {
         self.engine.counters.add(Counter::SlotsReturned, latest.placement.next.is_some().into());
     }
 
-    /// Checks that each group serves the shards that `settled` gives it, and holds no record of any
-    /// other.
+    /// Called when all migrations for the slot assignment `settled` have finished. Checks that each group serves the
+    /// slot ranges (shards) that `settled` assigns to it, and stores no data of any other range.
     pub(super) fn check_settled(&mut self, settled: &Config) {
         self.engine.count(Counter::ConfigurationsSettled);
         for (group, record) in &self.records.groups {

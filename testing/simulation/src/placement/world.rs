@@ -55,7 +55,8 @@ pub(crate) struct World {
     pub(super) outbox: Arc<Mutex<Vec<(Ticket, Outcome)>>>,
     pub(super) records: Records,
     pub(super) oracle: Oracle,
-    /// Whether the run ends at once, because it cannot find its mutant.
+    /// Whether the run is skipped. That happens if it tests a mutant (a planted bug) that the workload of this seed
+    /// cannot reveal.
     pub(super) is_skipped: bool,
     last_number: u64,
 }

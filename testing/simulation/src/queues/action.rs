@@ -36,7 +36,8 @@ pub(super) fn jobs_in(mut bytes: &[u8]) -> Vec<Job> {
     jobs
 }
 
-/// A queue, and two spare keys in its slot that hold copies of it.
+/// One of the two job queues. Each has a main key, and two *spare keys* in the same hash slot to which clients copy the
+/// queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Queue {
     List,
@@ -78,7 +79,8 @@ impl Queue {
     }
 }
 
-/// What a client does to a queue. A number names one of its two spare keys.
+/// What a client does to a queue. Where a variant has a key number, the number selects one of the queue's two spare
+/// keys, which hold copies of the queue.
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
     Push(Range<Job>),

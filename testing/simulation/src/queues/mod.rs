@@ -1,9 +1,10 @@
 //! Job queues, as a workload and a reference model for `cluster` and `placement`: invariants 201 to
 //! 203.
 //!
-//! Jobs are so long that a few fill a chunk. Producers push them, and workers pop them with a lease
-//! (a *delivery* in the code), which they ack, nack or abandon. Other clients copy, rename, expire
-//! and delete the queues' keys, so that chunks change owners and become garbage.
+//! The store keeps the elements of a collection in blocks called *chunks*. The jobs are so long that a few of them fill
+//! a chunk. Producers push jobs, and workers pop them with a lease (a *delivery* in the code). A worker then
+//! acknowledges the job (ack), returns it to the queue (nack), or lets the lease expire. Other clients copy, rename,
+//! expire and delete the queues' keys, so that chunks move between keys and become garbage.
 //!
 //! - `action`: what clients do, and the operations by which they do it.
 //! - `observation`: what a store holds of a queue.

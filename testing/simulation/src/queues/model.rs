@@ -1,8 +1,8 @@
 //! The reference model of the queues. It shares no code with the store.
 //!
-//! The store decides when a key expires and when a leased job returns to its queue. The model
-//! accepts either event from its earliest true time on, and computes everything else: the jobs of
-//! each key, and their order.
+//! The model does not predict when a key expires, or when the lease of a popped job expires. It accepts either event
+//! whenever the store reports it, provided that the event is not early in the simulation's true time. The model
+//! computes everything else itself: which jobs each key holds, and in which order.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,15 +18,16 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{Draw, millis, secs};
 
-/// A lease expires after ten seconds, or up to one second earlier if it is processed together with
-/// another.
+/// The earliest time after a pop at which its job may return to the queue. A lease lasts ten seconds, but the store may
+/// expire it up to one second early in order to process it together with another lease.
 const RETURNS_AFTER: Duration = secs(9);
 /// Every abandoned lease must have expired within this time after the faults end.
 pub(crate) const RETURNED_WITHIN: Duration = secs(12);
 /// Producers keep about this many jobs in a queue.
 const WAITING_JOBS: usize = 8;
 const SPARE_KEY_LIFE: Range<Duration> = millis(50)..secs(3);
-/// The share of leases whose worker dies, and the share of the others that are nacked.
+/// The share of popped jobs whose worker dies without acknowledging them. Of the remaining jobs, the share
+/// `HAND_BACK_PERMILLE` is returned to the queue by its worker.
 const FORGOTTEN_PERMILLE: u64 = 250;
 const HAND_BACK_PERMILLE: u64 = 200;
 
@@ -61,8 +62,8 @@ pub(crate) struct Applied<'a> {
     /// The action that the entry has executed, with its answer.
     pub(crate) action: Option<(ActionId, &'a Answer)>,
     pub(crate) observed: &'a Observation,
-    /// Whether the entry has brought the queue from another group, whose last entries were not
-    /// observed.
+    /// Whether this entry has completed the queue's migration from another group. If so, the model has not seen the
+    /// last changes that the source group made to the queue.
     pub(crate) has_arrived: bool,
     /// The true time.
     pub(crate) now: Duration,
@@ -74,7 +75,7 @@ pub(crate) struct Queues {
     /// Each action with its queue, and the true time at which it began.
     actions: Vec<(Queue, Action, Duration)>,
     next_job: Job,
-    /// The job of every receipt that a pop has given, by the receipt's text.
+    /// The job that each pop has leased, keyed by the lease's unique id (its receipt) as text.
     receipts: BTreeMap<String, Job>,
 }
 
@@ -161,8 +162,8 @@ impl Queues {
         let returned: Vec<Delivery> = before.deliveries.extract_if(.., is_gone).collect();
         before.put_back(&returned, applied, engine);
 
-        // Spare keys that are due may or may not have expired before the action. Try each
-        // combination.
+        // A copy of the queue whose TTL has run out may or may not have been deleted before the action. There are two
+        // such spare keys, so try all four combinations, and accept one that explains the observed state.
         let explanation = [&[][..], &[0], &[1], &[0, 1]].into_iter().find_map(|expired| {
             let mut after = before.without_spares(expired, now)?;
             let is_answer_right = action.is_none_or(|((_, action, began), answer)| {
@@ -184,7 +185,8 @@ impl Queues {
         }
     }
 
-    /// Checks the receipt of the newest lease, and decides whether its worker dies.
+    /// Called after a pop. Checks that the id (receipt) of the new lease is unique, and decides at random whether the
+    /// worker dies without acknowledging the job.
     fn note_pop<E>(&mut self, queue: Queue, engine: &mut Engine<E>) {
         let delivery = self.states[queue as usize].deliveries.last_mut().expect("a job was popped");
         delivery.is_forgotten = engine.random.permille(FORGOTTEN_PERMILLE);
@@ -205,7 +207,8 @@ impl QueueState {
         }
     }
 
-    /// Puts the jobs of the `returned` leases in front of the waiting ones.
+    /// Moves the jobs of the `returned` leases back to the front of the queue. Checks that none of those leases has
+    /// ended too early.
     fn put_back<E>(
         &mut self,
         returned: &[Delivery],
@@ -222,8 +225,8 @@ impl QueueState {
 
         let mut jobs: Vec<Job> = returned.iter().map(|delivery| delivery.job).collect();
         if has_arrived {
-            // The jobs may have returned in several entries of the old group, so accept the
-            // observed order.
+            // The queue has just been migrated. Its jobs may have returned in several separate entries of the source
+            // group, so their order is unknown. Accept the order that the store shows.
             jobs.sort_by_key(|job| observed.waiting.iter().position(|waiting| waiting == job));
         }
         self.waiting.splice(..0, jobs);
@@ -232,7 +235,8 @@ impl QueueState {
         }
     }
 
-    /// This state after the `expired` spare keys have gone; `None` if one of them is not due.
+    /// Returns this state with the spare keys in `expired` deleted. Returns `None` if one of those keys is not allowed
+    /// to expire yet.
     fn without_spares(&self, expired: &[usize], now: Duration) -> Option<Self> {
         let mut state = self.clone();
         for &spare in expired {
@@ -242,7 +246,8 @@ impl QueueState {
         Some(state)
     }
 
-    /// Executes an action that `began` at that true time. Returns whether `answer` fits.
+    /// Applies `action` to the model, and returns whether the store's `answer` matches the model's. `began` is the
+    /// simulation's true time at which the client started the action.
     fn execute(&mut self, queue: Queue, action: &Action, began: Duration, answer: &Answer) -> bool {
         match *action {
             Action::Push(ref jobs) => {

@@ -10,8 +10,8 @@ use oarlock_simulation::{Counter, Scene, SceneConfig};
 
 use crate::common::with_context;
 
-/// How long the others may take to continue without the leader: two elections, and two waits for
-/// the voter that is gone.
+/// How long the remaining nodes may take to commit a write after they have lost their leader. This allows for two
+/// elections, and for two timeouts during which a new leader waits for the missing voter.
 const CONTINUES_WITHIN: Duration = Duration::from_secs(4);
 /// How long a node that was cut off may take to catch up.
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(3);
@@ -51,8 +51,8 @@ fn run_for(scene: &mut Scene, duration: Duration) {
     }
 }
 
-/// Asserts that no peer names the leader of the latest term before that leader has finished the
-/// bootstrap.
+/// Asserts that a leader is announced only once it accepts writes. No peer in the latest term may report a leader that
+/// is still bootstrapping the cluster.
 fn assert_named_leaders_accept_writes(scene: &Scene) {
     let term = scene.ids().map(|id| scene.peer(id).current_term()).max().unwrap();
     for id in scene.ids().filter(|&id| scene.peer(id).current_term() == term) {
@@ -68,7 +68,7 @@ fn all_but(scene: &Scene, absent: Option<PeerId>) -> impl Iterator<Item = PeerId
     scene.ids().filter(move |&id| Some(id) != absent)
 }
 
-/// The leader that all nodes but `absent` name, in the leader's own term.
+/// Returns the leader if all nodes except `absent` report the same one, and are in that leader's term.
 fn agreed_leader(scene: &Scene, absent: Option<PeerId>) -> Option<PeerId> {
     let leader = scene.peer(all_but(scene, absent).next()?).leader()?;
     let term = scene.peer(leader).current_term();
@@ -101,7 +101,8 @@ fn isolate_only(scene: &mut Scene, id: PeerId) {
     scene.isolate(id);
 }
 
-/// Restarts a node in its current term and with its storage id, but with an empty log.
+/// Restarts a node with an empty log. The node keeps its current term and its storage id, which identifies its data
+/// directory, so the restart does not look like a lost disk.
 fn restart_with_empty_log(scene: &mut Scene, id: PeerId) {
     scene.restart_with_log(id, scene.peer(id).current_term(), 0);
 }
@@ -151,7 +152,8 @@ fn a_majority_bootstraps_a_cluster_without_the_others() {
     scene.reconnect_all();
     let (leader, _) = elect_and_write(&mut scene, CATCHES_UP_WITHIN, None);
 
-    // The late node's storage id is recorded by now, so the first two no longer need each other.
+    // By now the cluster has recorded the storage id of the node that joined late, so that node counts as a full voter.
+    // Any two nodes must therefore be able to continue without the third.
     scene.isolate(leader);
     elect_and_write(&mut scene, CONTINUES_WITHIN, Some(leader));
 }
@@ -177,7 +179,7 @@ fn a_voter_with_an_empty_disk_that_must_not_bootstrap_reports_a_health_issue() {
 
     scene.forbid_bootstrap();
     scene.restart_with_empty_disk(voter);
-    // The issue is reported from the start, and also once the node has heard from the leader.
+    // The node must report a health issue from its start, and must still report it after it has heard from the leader.
     wait_for(&mut scene, CATCHES_UP_WITHIN, |scene| {
         assert!(scene.peer(voter).health_issue().is_some());
         (scene.peer(voter).current_term() > 0).then_some(())

@@ -14,7 +14,8 @@ use crate::common::{ONE_WAY, distant_cluster, with_context};
 const WRITES: usize = 5_000;
 /// Writes at this interval are batched.
 const BATCHED: Duration = Duration::from_micros(100);
-/// At this interval, each write is just far enough from the next to be a message of its own.
+/// An interval between writes that is just long enough for the leader to send each write in a separate message, instead
+/// of batching it with the next.
 const SINGLE: Duration = Duration::from_micros(400);
 /// One round trip, and 15 % more for batching and disks.
 const COMMITTED_WITHIN: Duration = ONE_WAY.saturating_mul(2 * 115).checked_div(100).unwrap();

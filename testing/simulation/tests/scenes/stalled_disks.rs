@@ -13,7 +13,8 @@ use crate::common::{
 };
 
 const SEEDS: u64 = 20;
-/// Within this time a write is submitted, and from then on the leader waits for its disk.
+/// The background load submits a write within this time. So at most this long after its disk stalls, the leader has a
+/// log write that cannot complete.
 const NEXT_WRITE_WITHIN: Duration = Duration::from_millis(70);
 
 /// A cluster that has had time to elect a leader.

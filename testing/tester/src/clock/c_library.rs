@@ -1,8 +1,9 @@
 //! Intercepts the program's calls of `clock_gettime`, on which `SystemTime` and `Instant` are built.
 //!
-//! A program finds the C library's functions through its global offset table, which the loader fills and then makes
-//! read-only. This file patches the entry there at run time. Defining the symbol instead would affect every program
-//! that links this crate, and would clash with another simulator's definition.
+//! A program calls the C library's functions through its global offset table (GOT), which the dynamic loader fills and
+//! then makes read-only. This file overwrites the table's entry for `clock_gettime` at run time. The alternative is to
+//! define a symbol with that name. But that would affect every program that links this crate, and would clash with
+//! another simulator that defines the symbol.
 
 #![expect(
     unsafe_code,
@@ -34,10 +35,11 @@ const TABLE_RELOCATIONS: &[u32] = if cfg!(target_arch = "x86_64") {
 
 type ClockGettime = unsafe extern "C" fn(clockid_t, *mut timespec) -> c_int;
 
-/// The C library's function. It is set before the table is changed.
+/// The C library's own `clock_gettime`. It is saved here before the global offset table is patched.
 static REAL: OnceLock<ClockGettime> = OnceLock::new();
 
-/// Changes the table, once for the process. It does nothing if the program has no such entry.
+/// Patches the global offset table, so that calls of `clock_gettime` reach this module. Only the first call in a
+/// process has an effect. It does nothing if the program's table has no entry for that function.
 pub(super) fn redirect() {
     static REDIRECTED: Once = Once::new();
 
@@ -77,8 +79,9 @@ unsafe extern "C" fn redirect_in_program(
 
 /// The addresses of the entries of the global offset table.
 ///
-/// The table's segment cannot simply be scanned. It also holds Rust's immutable statics, which must not change, and the
-/// gaps between them, which a sanitizer forbids reading.
+/// The entries are found through the relocations, and not by scanning the segment that contains the table. That segment
+/// also holds Rust's immutable statics, which must not be changed. It also has padding between them, which a sanitizer
+/// does not allow to be read.
 ///
 /// # Safety
 /// `dynamic` is the `PT_DYNAMIC` segment of the program, which is loaded at `base`.
@@ -123,7 +126,8 @@ unsafe fn redirect_entries(entries: &[usize], read_only: Range<usize>) {
     // SAFETY: `sysconf` has no precondition.
     let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) }.unsigned_abs() as usize;
 
-    // The loader rounds both ends down. A last, partial page stays writable.
+    // Compute the pages that the loader has made read-only. It rounds both ends of the segment down to a page boundary,
+    // so a partial last page stays writable.
     let [first_page, pages_end] =
         [read_only.start, read_only.end].map(|address| address - address % page_bytes);
     let protect = |protection| {

@@ -63,7 +63,7 @@ impl Clock {
     }
 }
 
-/// Installs the interception of the process's clocks. Returns whether it works on this system.
+/// Starts intercepting the process's calls of `clock_gettime`. Returns whether the interception works on this system.
 pub(crate) fn take_over() -> bool {
     #[cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
     c_library::redirect();
@@ -83,7 +83,8 @@ pub(crate) fn take_was_read() -> bool {
     WAS_READ.take()
 }
 
-/// The time that this thread is to see if the real one is `real_ns`.
+/// Converts the real clock reading `real_ns` into the time that the current thread should see. Outside a call into the
+/// state machine, the reading is returned unchanged.
 #[allow(dead_code, reason = "only some systems have a caller")]
 fn reading(real_ns: i64, is_wall_clock: bool) -> i64 {
     const SECOND_NS: i64 = 1_000_000_000;
@@ -106,10 +107,12 @@ fn reading(real_ns: i64, is_wall_clock: bool) -> i64 {
             WALL_OFFSET_NS.set(Some(offset_ns + lag_ns / 2));
             real_ns + offset_ns
         }
-        // The monotonic clock starts behind the real one, and each reading halves the lag. It must not run ahead: a
-        // wait with a timeout would then last until the kernel's clock had caught up.
+        // Make time appear to pass between readings without running ahead of the real clock. The monotonic clock starts
+        // behind the real one, and each reading halves the lag. If it ran ahead, a wait with a timeout would last until
+        // the kernel's clock had caught up.
         Clock::Stalling => (real_ns - lag_ns).max(0),
-        // This clock starts ten years behind, which makes the monotonic clock negative.
+        // Start ten years in the past, and advance by one day per call without passing the real time. The monotonic
+        // clock's readings are negative as a result.
         Clock::Racing => {
             DAYS.set(TEN_YEARS_DAYS.min(DAYS.get() + i64::from(call.readings == 0)));
             real_ns - TEN_YEARS_NS + DAYS.get() * DAY_NS
@@ -122,7 +125,8 @@ fn reading(real_ns: i64, is_wall_clock: bool) -> i64 {
     if is_wall_clock { shown_ns.max(0) } else { shown_ns }
 }
 
-/// Describes a copy with this clock, as the continuation of "a copy …" in a failure message.
+/// Describes a copy of the state machine that sees this clock. The text is inserted after the words "a copy" in a
+/// failure message.
 impl Display for Clock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -22,7 +22,8 @@ const CALL_TIMEOUT: Duration = millis(400);
 const LOG_WRITE: Range<Duration> = micros(50)..millis(4);
 /// How long a snapshot takes to write. Commands continue to be applied in that time.
 const SNAPSHOT_WRITE: Range<Duration> = millis(1)..millis(300);
-/// At a crash, the disk still completes a random number of operations of the writes in progress, below this bound.
+/// A node that crashes may complete part of its writes in progress. The disk executes a random number of further
+/// operations, which is less than this bound.
 const LAST_OPERATIONS: u64 = 6;
 
 #[derive(Clone, Copy)]
@@ -63,7 +64,7 @@ impl<S: Served> World<'_, S> {
         }
         let served = S::wrap(Replica::new(id, machine, origin, Arc::clone(&self.history)));
         let options = PeerOptions {
-            // Seed 0 would make the peer take its seed from the system.
+            // Avoid the seed 0, which would make the peer pick a random seed and so break determinism.
             raft: Options {
                 seed: self.random.next_u64() | 1,
                 heartbeat_interval: millis(100),
@@ -112,7 +113,8 @@ impl<S: Served> World<'_, S> {
         self.queue.push(self.now + down_for, Event::Start(id));
     }
 
-    /// Like [`step`](Self::step), but does nothing if the node has crashed since the start that `id` identifies.
+    /// Like [`step`](Self::step), for one incarnation of a node. Does nothing if the incarnation `id` has crashed, even
+    /// if the node has restarted since.
     pub(super) fn step_process(&mut self, id: ProcessId, step: impl FnOnce(&mut Peer<S>, Instant)) {
         if self.nodes[&id.node].starts == id.start {
             self.step(id.node, step);

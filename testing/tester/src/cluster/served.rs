@@ -1,4 +1,5 @@
-//! A replica as its peer sees it: by itself, or wrapped in `Once`.
+//! The state machine that a simulated Raft peer runs. It is the tester's replica, either directly or wrapped in `Once`,
+//! which deduplicates retried commands.
 
 use std::time::Instant;
 

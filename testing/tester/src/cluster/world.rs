@@ -36,7 +36,8 @@ pub struct Summary {
     pub crashes: u64,
     /// The snapshots that were compared right after a node had restored them.
     pub restores: u64,
-    /// Whether this system lets the tester show the machine a false time.
+    /// Whether the tester was able to fake the clocks that the state machine reads. That is not possible on every
+    /// system.
     pub has_false_clocks: bool,
 }
 
@@ -88,8 +89,8 @@ pub(super) struct Call {
 pub(super) struct Clients {
     /// The commands that are neither acknowledged nor abandoned, by their step in the plan.
     pub(super) pending: BTreeMap<usize, Pending>,
-    /// The latest position in the history that any client has observed. An operation that starts later must not observe
-    /// an earlier one.
+    /// The latest position in the reference history, counted in applied commands, that any client has observed. For
+    /// linearizability, an operation that starts later must not observe an earlier position.
     pub(super) floor: usize,
     /// Takes the results from the peers' callbacks.
     pub(super) sender: Sender<Event>,

@@ -25,7 +25,8 @@ fn the_correct_bank_passes_and_is_exercised_by_faults() {
     }
 }
 
-/// In this run the successor commits an entry within the pause of the former leader's applier.
+/// Covers a rare interleaving. With this seed, a new leader commits an entry while the former leader has paused
+/// applying entries.
 #[test]
 fn a_leader_that_steps_down_applies_the_next_entry() {
     tester(Mistake::None).retries(Retries::Plain).seeds(1145..=1145).run();

@@ -14,7 +14,8 @@ struct Sum {
     index: Index,
     total: u64,
     states_index: bool,
-    /// Whether a command's change reaches the file only with the next one, or at the end.
+    /// Whether writes are buffered. If so, a command's change reaches the file only when the next command is applied,
+    /// or when the state machine is dropped.
     is_buffered: bool,
 }
 

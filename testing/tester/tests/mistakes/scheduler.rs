@@ -1,4 +1,5 @@
-//! A scheduler of jobs with leases, whose mistakes need a false clock or a large state to show.
+//! A job scheduler with leases, as a state machine with optional bugs. The tester can detect these bugs only with a
+//! fake clock or a large state.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Mutex;
@@ -12,7 +13,8 @@ use serde::{Deserialize, Serialize};
 const LEASE_MS: u64 = 300_000;
 const FINISHED_MAX: usize = 100;
 
-/// A metric of the whole process. A panic under a false clock would poison its lock for all copies.
+/// A process-wide metric that all copies of the scheduler update. If a fake clock made one copy panic while it holds
+/// this lock, the lock would be poisoned for all copies.
 static IDLE: Mutex<Duration> = Mutex::new(Duration::ZERO);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -229,7 +231,8 @@ fn an_immutable_static_keeps_the_real_clock_function() {
     let summary = tester(Mistake::None, 0).seeds(1..=1).check().unwrap();
     assert!(summary.has_false_clocks);
 
-    // A closure reads the global offset table only when it is called.
+    // Get the address through a closure, so that the global offset table is read now, after the tester has patched it.
+    // The compiler could otherwise read the table earlier.
     let redirected: fn() -> ClockGettime = std::hint::black_box(|| libc::clock_gettime);
     assert_ne!(*std::hint::black_box(&KEPT) as usize, redirected() as usize);
 }

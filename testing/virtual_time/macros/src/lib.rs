@@ -4,8 +4,9 @@ use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 
 /// Like `#[test]`, but the function runs in virtual time, in a process of its own.
 ///
-/// The function must return `()`. It cannot be marked `#[should_panic]`, because that attribute would apply in both
-/// processes, and the test would pass exactly when its body does not panic.
+/// The function must return `()`. It cannot be marked `#[should_panic]`. The test's body runs in a child process, and
+/// that attribute would apply both to the child and to the parent that checks the child's result. The two inversions
+/// would cancel out, so the test would pass exactly when its body does not panic.
 #[proc_macro_attribute]
 pub fn test(arguments: TokenStream, function: TokenStream) -> TokenStream {
     assert!(arguments.is_empty(), "#[virtual_time::test] takes no arguments");

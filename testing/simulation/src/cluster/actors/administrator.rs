@@ -32,8 +32,9 @@ const WAIT_MAX: Duration = secs(2);
 const HEALED_WAIT_MAX: Duration = secs(10);
 /// While there are faults, the administrator abandons a change after this time.
 const GIVE_UP_AFTER: Duration = secs(4);
-/// An *early change* is a membership change that reaches a newly elected leader within one of these
-/// times. The first is too short for the leader to have committed anything.
+/// An *early change* is a membership change that reaches a leader right after its election. The delay is at most one of
+/// these values, chosen at random. With the first value, the change arrives before the leader can have committed
+/// anything.
 const EARLY_CHANGE_WITHIN: [Duration; 2] = [micros(500), millis(20)];
 /// The id of all early changes. Their sender ignores the reply.
 const EARLY_CHANGE_ID: u64 = 0;
@@ -46,7 +47,8 @@ const FORGET_LEADER_PERMILLE: u64 = 300;
 const WITHDRAW_PERMILLE: u64 = 700;
 /// The share of removed members that the administrator shuts down. The others keep running.
 const SHUT_DOWN_PERMILLE: u64 = 500;
-/// The share of removed peers that stay down after they have stopped. The others are restarted.
+/// A peer stops by itself when it learns that it was removed from the cluster. This is the share of such peers that
+/// stay down. The others are restarted.
 const STAY_DOWN_PERMILLE: u64 = 600;
 
 // Choosing changes.
@@ -100,7 +102,8 @@ impl Cluster {
         (!leaves_no_voter && change != Change::default()).then_some(change)
     }
 
-    /// A change that must be refused: it adds a retired member again, or removes all voters.
+    /// Builds a membership change that the leader must refuse. The change either adds a member that was removed
+    /// earlier, or removes all voters.
     fn invalid_change(&mut self, current: &Configuration) -> Change {
         match current.retired().first() {
             Some(&retired) if self.engine.random.permille(500) => {
@@ -113,7 +116,8 @@ impl Cluster {
         }
     }
 
-    /// The configuration of the latest leader, or else of the running peer with the highest term.
+    /// The cluster's configuration as an administrator would see it. This is the configuration of the most recent
+    /// leader or, failing that, of the running peer with the highest term.
     fn apparent_configuration(&self) -> Option<Configuration> {
         let peer = self.nodes.peers().max_by_key(|peer| (peer.is_leader(), peer.current_term()))?;
         let configuration = peer.configuration();
@@ -126,7 +130,8 @@ impl Cluster {
         leader.filter(|_| self.engine.random.permille(REMOVE_LEADER_PERMILLE)).unwrap_or(any)
     }
 
-    /// A node whose earlier attempt to join failed, or else a new node.
+    /// Chooses the node that a membership change adds. It reuses a node whose earlier attempt to join has failed, if
+    /// there is one, and otherwise creates a node.
     fn choose_node_to_add(&mut self, current: &Configuration, change: &Change) -> Option<PeerId> {
         let is_spare = |node: &&Node| {
             !node.is_decommissioned
@@ -147,8 +152,9 @@ impl Cluster {
         Some(id)
     }
 
-    /// Sometimes asks a new leader to remove a voter before the leader has committed anything.
-    /// The request bypasses the administrator, so that independent changes collide.
+    /// Sometimes asks a newly elected leader to remove a voter, before that leader has committed anything. The request
+    /// does not go through the simulated administrator, so it can collide with a change that the administrator is
+    /// making.
     pub(crate) fn maybe_request_early_change(&mut self, leader: PeerId) {
         let membership = &self.config.membership;
         if self.engine.healed
@@ -188,7 +194,8 @@ impl Cluster {
         let random_node = self.random_contact();
         let Some(pending) = &self.administrator.pending else { return };
 
-        // After healing, a stopped node refuses the connection, and another is tried at once.
+        // Once the faults have ended, skip a presumed leader that is down. A real client would get "connection
+        // refused", and try another node immediately.
         let is_reachable = |id: &PeerId| !self.engine.healed || self.nodes[*id].is_running();
         let node = self.administrator.leader_hint.filter(is_reachable).unwrap_or(random_node);
         let change_id = self.administrator.change_id;
@@ -214,8 +221,8 @@ impl Cluster {
         self.engine.schedule(timeout, Event::AdministratorTimeout { attempt });
     }
 
-    /// Schedules an early retry if the administrator would otherwise wait for its long timeout. A
-    /// polling administrator retries soon anyway.
+    /// Makes the administrator repeat its request soon. This is needed only in runs in which it waits at a node for the
+    /// change to complete, with a long timeout. In the other runs it polls, and so repeats the request soon anyway.
     fn request_change_soon(&mut self) {
         if self.config.membership.administrator_waits {
             let timeout = self.engine.random.duration(POLL_INTERVAL);
@@ -308,7 +315,8 @@ impl Cluster {
         let answer = self.peer_mut(node).pursue_change(change, now);
         let text = format_args!("S{node} answers {answer:?}");
         self.engine.record("ADMIN", &[node.0, change_id], text);
-        // The trackers must see this step before the answer is compared with them.
+        // Record this step in the trackers (the simulation's own records of logs and configurations) first, because the
+        // answer is checked against them.
         self.check_step(node);
         if let Ok(ChangeState::Done(configuration)) = &answer {
             self.check_change_done(node, change, configuration);

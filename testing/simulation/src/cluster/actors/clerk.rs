@@ -25,9 +25,10 @@ const ATTEMPT_TIMEOUT: Range<Duration> = millis(175)..millis(700);
 const BACKOFF: Range<Duration> = millis(5)..millis(60);
 /// While there are faults, a clerk abandons an operation after this time.
 const GIVE_UP_AFTER: Duration = secs(6);
-/// The share of attempts that ignore a hint about the leader. Such a retry goes to a random node.
+/// A node that is not the leader replies with a hint about who is. This is the share of retries that ignore the hint,
+/// and go to a random node.
 const IGNORE_HINT_PERMILLE: u64 = 300;
-/// The share of hints that a clerk follows at once, without a pause.
+/// The share of redirects to the leader that a clerk follows immediately, without a backoff.
 const RETRY_AT_ONCE_PERMILLE: u64 = 800;
 /// The share of reads that go to the leader with the lowest term, which may have been deposed.
 const READ_AT_OLDEST_LEADER_PERMILLE: u64 = 400;
@@ -82,7 +83,8 @@ impl Cluster {
         self.attempt(number, None);
     }
 
-    /// Sends the open operation `number`. `hint` is the leader that the last reply named.
+    /// Sends one attempt of the unanswered operation `number` to a node. `hint` is the leader that the previous reply
+    /// named, if any.
     fn attempt(&mut self, number: u64, hint: Option<PeerId>) {
         let random_node = self.random_contact();
         let ignores_hint = self.engine.random.permille(IGNORE_HINT_PERMILLE);
@@ -122,7 +124,8 @@ impl Cluster {
         self.engine.schedule_within(ATTEMPT_TIMEOUT, Event::ClerkTimeout(attempt));
     }
 
-    /// For most reads, chooses a node that serves the read with a read index from `leader`.
+    /// Decides whether an operation becomes a follower read, and returns the node that serves it. That node will ask
+    /// `leader` for the read index. Returns `None` for a write, and for a read that goes directly to `leader`.
     fn choose_reader(&mut self, leader: PeerId, is_read: bool) -> Option<PeerId> {
         match self.engine.random.below(4) {
             0 if is_read => Some(self.random_contact()),
@@ -132,7 +135,8 @@ impl Cluster {
         }
     }
 
-    /// Another running node whose term compares to the term of `node` as `ordering` says.
+    /// Chooses a random running node other than `node`, whose term is less than, equal to or greater than the term of
+    /// `node`, as `ordering` specifies.
     fn random_peer_by_term(&mut self, node: PeerId, ordering: Ordering) -> Option<PeerId> {
         let term = self.nodes[node].peer()?.current_term();
         let others = self.nodes.peers().filter(|peer| peer.id() != node);
@@ -218,8 +222,9 @@ impl Cluster {
         }
     }
 
-    /// If a deposed leader still believes that it leads, the clerk reads its `write` back there.
-    /// That leader cannot know the write and must not answer. Random reads rarely hit this moment.
+    /// Tries to provoke a stale read. If a deposed leader still believes that it leads, the clerk sends it a read of
+    /// the key that `write` has just changed. That leader cannot know the write, so it must not answer. Random reads
+    /// would rarely hit this moment.
     fn read_at_deposed_leader(&mut self, write: &OpenOperation) {
         if self.engine.healed || !self.config.allows_reads() || self.leaders().count() < 2 {
             return;
@@ -228,7 +233,8 @@ impl Cluster {
         self.issue(write.clerk, Op::Get { key: key_of(&write.op).to_vec().into() });
     }
 
-    /// The session table has refused an open operation, which only an eviction can justify.
+    /// Handles a request that the store's session table, which deduplicates retries, has refused. That is legitimate
+    /// only in runs in which the table is so small that sessions are evicted.
     fn on_session_refusal(&mut self, number: u64, operation: &OpenOperation, refused: Refused) {
         let OpenOperation { client, seq, .. } = *operation;
         self.engine.require(Invariant::ExactlyOnce, self.config.evicts_sessions(), || {
@@ -242,7 +248,8 @@ impl Cluster {
                 clerk.renew_session(ClientId { born: renew_at, nonce });
             }
         }
-        // An earlier attempt may have been executed, so the new session must not repeat it.
+        // Do not retry the operation in a new session. An earlier attempt may have been executed, and the new session
+        // could not detect the duplicate.
         self.abandon(number);
     }
 

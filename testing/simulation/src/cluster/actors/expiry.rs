@@ -32,7 +32,8 @@ const RELEASE_PERMILLE: u64 = 200;
 /// The share of locks that a script takes.
 const BY_SCRIPT_PERMILLE: u64 = 500;
 
-/// Takes a lock. It also writes a value that differs between nodes unless scripts are deterministic.
+/// A script that acquires a lock. It also stores a random number and the current time, so the replicas' states diverge
+/// unless scripts are deterministic.
 const ACQUIRE: &str = "redis.call('SET', 'noise', math.random(1e6) .. redis.call('TIME')[2]) \
                        return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2])";
 const RELEASE: &str =
@@ -52,12 +53,13 @@ impl Cluster {
         if self.mutant == Some(ServiceMutant::ExpiresByWallClock) {
             return Now { monotonic: wall, wall };
         }
-        // Each process has its own origin. The prime scatters the origins over 1,000 seconds.
+        // Give the monotonic clock of each process a different starting point. Multiplying by a prime scatters the
+        // starting points over 1,000 seconds.
         let origin = secs((id.0 + node.incarnation) * 7919 % 1000);
         Now { monotonic: origin + elapsed, wall }
     }
 
-    /// Tells a node's clock the time that its state machine has applied.
+    /// Passes the replicated time of the node's state machine, as of its last applied entry, to the node's `NodeClock`.
     pub(crate) fn update_node_clock(&mut self, id: PeerId) {
         let now = self.read_clocks(id);
         let process = self.nodes[id].running();
@@ -71,8 +73,9 @@ impl Cluster {
         }
     }
 
-    /// Returns a timestamp with the node's time. A real node may first have to wait for the clock
-    /// report of another node. Here, a correct report arrives immediately.
+    /// Returns the timestamp that node `id` attaches to a request. A real node may first have to wait until another
+    /// node has reported its time, to confirm the node's own clock. The simulation does not wait, but supplies a
+    /// correct report immediately.
     fn make_stamp(&mut self, id: PeerId) -> Stamp {
         let now = self.read_clocks(id);
         let correct = NodeClock::default().report(Now { wall: self.true_unix_time(), ..now });
@@ -90,7 +93,8 @@ impl Cluster {
         process.clock.stamp(process.peer.current_term(), now)
     }
 
-    /// Tells a node's clock who the other members are, and returns them.
+    /// Tells the `NodeClock` of node `id` which other members exist, so that it knows whose clocks to compare with.
+    /// Returns those members.
     fn count_other_clocks(&mut self, id: PeerId) -> Vec<PeerId> {
         let process = self.nodes[id].running();
         let members = process.last_step.configuration.members();
@@ -101,7 +105,8 @@ impl Cluster {
         others
     }
 
-    /// Each responsive node reports its time to a random node, and leaders advance the clock.
+    /// Each node that is running and not paused reports its time to a random node. Each leader may also append an entry
+    /// that advances the replicated clock.
     pub(crate) fn on_clock_tick(&mut self) {
         self.engine.schedule_within(TICK_INTERVAL, Event::ClockTick);
 
@@ -179,8 +184,8 @@ impl Cluster {
         self.nodes[id].running().peer.submit_with(command.into(), self.engine.now, drop);
     }
 
-    /// A request that takes or releases a lock. A lock's value is the number of the request that
-    /// took it.
+    /// Builds a random request that acquires or releases a lock. The value of a lock's key is the sequence number of
+    /// the request that acquired it, which identifies the holder.
     fn random_lock_request(&mut self) -> Request {
         let random = &mut self.engine.random;
         let seq = self.locks.next_seq();

@@ -72,11 +72,12 @@ impl Cluster {
     pub(crate) fn send_read_indexes(&mut self, leader: PeerId) {
         let confirmed = std::mem::take(&mut self.outbox.lock().confirmed_reads);
         for (read, read_index) in confirmed {
-            // There is no read index if the peer has lost its leadership again.
+            // The read index is missing if the peer has lost its leadership since it confirmed the read.
             let Some(read_index) = read_index.or_else(|| self.peer(leader).read_index()) else {
                 continue;
             };
-            // A read index tells the reader what is committed, so it must not cross a cut link.
+            // Drop the reply if the link is cut. A read index tells the reader which entries are committed, and a
+            // partitioned node must not learn that.
             if !self.engine.network.is_cut(leader, read.reader.node) {
                 self.engine.send(Event::ReadIndexReply { read: Rc::new(read), read_index });
             }

@@ -27,16 +27,18 @@ const TICK_INTERVAL: Range<Duration> = millis(50)..millis(500);
 const UPGRADE_TAKES: Range<Duration> = millis(1)..millis(300);
 const DOWNGRADE_TAKES: Range<Duration> = millis(800)..millis(1_500);
 
-/// The share of the operator's visits to an upgraded node that downgrade it.
+/// The probability, in permille, that the operator downgrades a node if the node that it picks already runs the new
+/// build.
 const DOWNGRADE_PERMILLE: u64 = 400;
 /// The share of ticks at which the operator upgrades a voter while a learner still has the old
 /// build.
 const UPGRADE_VOTER_FIRST_PERMILLE: u64 = 700;
-/// The share of level queries to which an old build replies. It then behaves like a new build that
-/// runs with `--hold-level`.
+/// The share of a leader's queries for the supported feature level to which an old build replies. When it replies, it
+/// offers level 1, like a new build that runs with `--hold-level`.
 const HELD_PERMILLE: u64 = 500;
-/// The share of ticks at which a leader submits a probe (see `trackers/levels.rs`), and the share
-/// of these that are batches.
+/// The share of ticks at which a leader submits a *probe*, a request whose result reveals the feature level at which it
+/// was executed (see `trackers/levels.rs`). `BATCH_PROBE_PERMILLE` is the share of probes that are sent as a batch of
+/// commands.
 const PROBE_PERMILLE: u64 = 300;
 const BATCH_PROBE_PERMILLE: u64 = 50;
 
@@ -49,8 +51,9 @@ impl Cluster {
         Build::of(if is_old { Level::ONE } else { Level::HIGHEST })
     }
 
-    /// The operator may upgrade or downgrade a node. Each leader may submit a probe, and starts a
-    /// round if it could raise the feature level.
+    /// Takes the periodic steps of an upgrade. The operator may upgrade or downgrade one node. Each leader may submit a
+    /// request whose result depends on the feature level. A leader that could raise the level also starts asking the
+    /// members which level they support.
     pub(crate) fn on_upgrade_tick(&mut self) {
         self.engine.schedule_within(TICK_INTERVAL, Event::UpgradeTick);
         if !self.engine.healed {
@@ -81,7 +84,8 @@ impl Cluster {
 
     /// Sometimes upgrades or downgrades a node.
     fn visit_node(&mut self) {
-        // Random choice would rarely leave a learner as the last member with the old build.
+        // Sometimes upgrade the voters first on purpose. That tests whether the leader waits for a learner with the old
+        // build, a case that random choice would rarely produce.
         let members = self.committed_configuration();
         let is_old = |id: &&PeerId| self.nodes[**id].build.level == Level::ONE;
         let has_old_learner = members.learners().iter().any(|id| is_old(&id));
@@ -125,9 +129,9 @@ impl Cluster {
         }
     }
 
-    /// Downgrades a node that is about to start, if the operator asked for that and it is safe. It
-    /// is safe if no leader has raised the feature level, and the node's last offer is too old for
-    /// any round to count it.
+    /// Downgrades a node that is about to start, if the operator asked for that and the downgrade is safe. It is safe
+    /// under two conditions. No leader may have appended an entry that raises the feature level. And the node's last
+    /// offer of a higher level must be so old that no leader can still act on it.
     pub(crate) fn downgrade_if_wanted(&mut self, id: PeerId) {
         let build = &mut self.nodes[id].build;
         let is_wanted = std::mem::take(&mut build.is_downgrading) && !self.engine.healed;
@@ -177,7 +181,8 @@ impl Cluster {
         }
     }
 
-    /// Adds an answer to the leader's round, and raises the level if the round says so.
+    /// Handles the reply of member `from`, which supports feature levels up to `offer`. If the leader's `LevelRound`
+    /// then decides to raise the level, the leader appends the entry that does so.
     pub(crate) fn on_level_answer(&mut self, id: RoundId, from: PeerId, offer: Level) {
         let leader = id.leader.node;
         let peer = self.nodes[leader].peer().expect("the leader's process is running");
@@ -224,7 +229,8 @@ impl Cluster {
         self.submit_without_reply(leader, &request);
     }
 
-    /// Marks a clerk's request as a batch if the node's level allows that, as the front end does.
+    /// Marks a clerk's request as a batch of commands, if the feature level at node `id` supports batches. The real
+    /// front end does the same.
     pub(crate) fn mark_as_batch(&self, id: PeerId, request: &mut Request) {
         let is_early = self.mutant == Some(ServiceMutant::BatchesBeforeRaise)
             && self.nodes[id].build.level >= Batch::LEVEL;

@@ -1,9 +1,10 @@
 //! Simulates clients that block on a job queue at every node, from feature level 2 until the faults
 //! end.
 //!
-//! The production listeners of each node's state machine decide when a client probes (checks for a
-//! job with a read), pops or sleeps. This file only carries those attempts to the leader and the
-//! replies back, as the front end does. A client may give up at any time, even during an attempt.
+//! A blocked client makes *attempts*. An attempt is either a *probe*, which is a read that checks whether a job exists,
+//! or the pop itself. Between attempts the client sleeps. The production code for blocked clients, in each node's state
+//! machine, decides which of these happens next. This file only carries the attempts to the leader and the replies
+//! back, as the front end does. A client may give up at any time, even during an attempt.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use crate::queues::action::{Action, Queue};
 const TICK_INTERVAL: Range<Duration> = millis(5)..millis(60);
 /// The share of ticks at which an idle client starts a blocking pop.
 const BEGIN_PERMILLE: u64 = 100;
-/// A pop times out within one of these times. The shortest often ends during an attempt.
+/// The timeout of a blocking pop is at most one of these values, chosen at random. The shortest often expires while a
+/// request of the client is in flight.
 const TIMEOUT_WITHIN: [Duration; 3] = [millis(20), millis(200), secs(2)];
 /// The delay between a wake-up signal and the client's next step.
 const WAKING_TAKES: Range<Duration> = Duration::ZERO..millis(3);

@@ -1,7 +1,8 @@
 //! The producers and workers of the job queues, from feature level 2 on.
 //!
-//! Each of their requests is submitted once, to a node that believes that it leads. So a pop may be
-//! committed after its node has died, and an ack may be lost or delayed.
+//! Each of their requests is submitted once, to a node that believes that it is the leader, and is never retried. So a
+//! pop may be committed after its node has died. The worker's acknowledgement (ack) of a popped job may also be lost or
+//! delayed.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -37,7 +38,8 @@ impl Cluster {
         }
     }
 
-    /// The request for an action that the model has just begun. The node `id` must submit it now.
+    /// Builds the request for a queue action that the reference model has just started. The caller must submit it at
+    /// node `id` immediately, because it carries that node's current timestamp.
     pub(super) fn queue_request(&mut self, id: PeerId, (action, op): (ActionId, Op)) -> Request {
         let mut batch = Batch::default();
         batch.push(1, false);

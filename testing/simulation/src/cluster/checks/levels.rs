@@ -9,7 +9,8 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 
 impl Cluster {
-    /// Checks that a node applies a batch only if its build supports batches.
+    /// Checks that node `id` applies an entry with a batch of commands only if its build supports the feature level
+    /// that introduced batches.
     pub(crate) fn check_batch_is_known(&mut self, id: PeerId, index: Index) {
         self.engine.count(Counter::Batches);
         let known = self.nodes[id].build.level;

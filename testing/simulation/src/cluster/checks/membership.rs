@@ -49,8 +49,8 @@ impl Cluster {
             format!("the run ends with {last}, after {voters:?} voted and {retired:?} retired")
         });
 
-        // A removed peer can learn of its removal only if it knows that it was a member, and knows
-        // a current voter to ask.
+        // Check that removed peers have stopped. A peer can learn of its removal only if it knows that it was a member,
+        // and knows a current voter to ask. Other removed peers are exempt.
         for peer in self.nodes.peers().filter(|peer| last.is_retired(peer.id())) {
             let id = peer.id();
             let known = peer.configuration();

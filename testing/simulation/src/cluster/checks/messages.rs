@@ -37,7 +37,7 @@ pub(crate) struct BeforeReply {
     is_leader: bool,
     /// The term in which the request was sent; `None` for a vote request.
     request_term: Option<Term>,
-    /// The callee's match index and the time of its last reply, if the caller leads.
+    /// If the caller is the leader: its match index for the callee, and the time of the callee's last reply.
     progress: Option<(Index, Instant)>,
 }
 
@@ -87,8 +87,9 @@ impl Cluster {
         node.highest_sent_term = node.highest_sent_term.max(term);
     }
 
-    /// Checks the callee's term and election timer after a request. Returns whether a vote request
-    /// has reset the timer, which is right only if the reply grants the vote.
+    /// Checks the callee's term and election timer after it has handled a request. Returns whether the request was a
+    /// vote request that has reset the timer. Such a reset is correct only if the vote is granted, which is checked
+    /// when the reply is sent.
     pub(crate) fn check_request_handled(
         &mut self,
         call: &RaftCall,
@@ -109,9 +110,9 @@ impl Cluster {
             });
         }
 
-        // A new term, a new role, the end of the rollback check or an expired timer each justify a
-        // new deadline, whatever the request was. After a process pause, the last two can happen in
-        // the same step as the request.
+        // Skip the timer check if the peer had another reason to set a new election deadline. Those reasons are a new
+        // term, a new role, the end of its startup check for a rolled-back disk, and an expired timer. After a process
+        // pause, the last two can happen in the same step as the request.
         let is_unchanged = peer.current_term() == before.term
             && peer.role() == before.role
             && peer.is_checking_rollback() == before.is_checking_rollback;
@@ -139,9 +140,9 @@ impl Cluster {
         let witness = node.disk.witness.lock();
         let disk = &witness.acknowledged;
         let checks = &mut self.engine.checks;
-        // If the disk is in a later term than the reply, that term's leader may have truncated the
-        // entries before they were written. It can do so only if no majority had them, so the
-        // reply is as harmless as one that was slow in the network.
+        // Acknowledged entries must be on disk only if the disk is not yet in a later term than the reply. Otherwise
+        // the leader of that later term may have truncated them before they were written. That is possible only if no
+        // majority had the entries, so the reply is as harmless as one that was delayed in the network.
         let is_disk_in_term = disk.hard_state.current_term <= term;
 
         match (request.summary(), result) {
@@ -213,7 +214,8 @@ impl Cluster {
         }
 
         if before.is_leader && before.request_term.is_some_and(|sent| sent < before.term) {
-            // Any reply, however old, can reveal that the follower has lost its data.
+            // A reply from an older term must not change the leader's view of the follower, with one exception: any
+            // reply can reveal that the follower has lost its data.
             let progress = peer.progress(from);
             let was_reset = progress.is_some_and(|(match_index, _)| match_index == 0);
             let is_ignored = progress == before.progress || was_reset;
@@ -259,7 +261,8 @@ impl Cluster {
             record.conflicts.remove(&follower);
             return;
         };
-        // Pipelined requests fail together with the first of them, and count as one probe.
+        // Count the leader's attempts (probes) to find where the follower's log matches its own. Pipelined requests are
+        // all rejected when the first one is, so only a rejection at a lower index counts as a new attempt.
         let probes = record.conflicts.entry(follower).or_default();
         if probes.last().is_none_or(|last| prev.index < last.index) {
             probes.push(prev);
@@ -269,7 +272,8 @@ impl Cluster {
     }
 
     fn check_probe_count(&mut self, leader: PeerId, follower: PeerId, count: usize, last: EntryId) {
-        /// The number of additional probes that are allowed because of lost and reordered messages.
+        /// A leader should need about one attempt per term to find where a follower's log matches. This many additional
+        /// attempts are allowed, because messages are lost and reordered.
         const SPARE_PROBES: usize = 4;
 
         let terms_in_log = |id: PeerId| {

@@ -21,12 +21,13 @@ use crate::engine::random::{Draw, millis, secs};
 /// A leader that hears from no majority for this long must have stepped down. It is twice the
 /// longest election timeout.
 const SILENCE_MAX: Duration = secs(1);
-/// A fault that is aimed at a membership change occurs within one of these times after the new
-/// configuration is appended.
+/// Some faults are timed to hit a leader right after it has appended a new configuration. The delay is at most one of
+/// these values, chosen at random.
 const FAULT_AFTER_CHANGE_WITHIN: [Duration; 2] = [Duration::ZERO, millis(4)];
 
 impl Cluster {
-    /// Checks a peer that has just taken a step, and brings the trackers up to date.
+    /// Checks the invariants for a peer that has just handled an event. Also updates the trackers, which are the
+    /// simulation's own records of logs, votes and configurations.
     pub(crate) fn check_step(&mut self, id: PeerId) {
         let Process { peer, leader_record, last_step, .. } = self.nodes[id].running();
         let was_leader = peer.is_leader()
@@ -206,7 +207,8 @@ impl Cluster {
         let is_recent = |time: &Instant| now < *time + SILENCE_MAX;
         let was_heard = |member| member == id || last_heard.get(&member).is_some_and(is_recent);
 
-        // The step may have completed a membership change, so either configuration will do.
+        // Accept a majority of either the old or the new configuration, because this step may have completed a
+        // membership change.
         let old = &last_step.configuration;
         let is_followed =
             has_majority(old, was_heard) || has_majority(peer.configuration(), was_heard);

@@ -10,16 +10,17 @@ use crate::engine::invariant::Invariant;
 use crate::queues::action::Queue;
 
 impl Cluster {
-    /// Called when node `id` has applied an entry that results in `states`. If the awaited queue
-    /// has jobs, the node's waiters now have a reason to pop.
+    /// Called when node `id` has applied an entry, after which its queues are in `states`. If the queue on which
+    /// clients block has jobs, records that each of the node's blocked clients is now justified in sending a pop.
     pub(super) fn note_jobs_at(&mut self, id: PeerId, states: &QueueStates) {
         if self.config.workload.awaited_queue.is_some_and(|queue| states.has_jobs(queue)) {
             self.nodes[id].running().waiters.waits().for_each(|wait| wait.has_sign_of_job = true);
         }
     }
 
-    /// Checks that the waiters of node `id` are not all asleep while `queue` has jobs. A lagging
-    /// node is skipped, because it may still see a job that its waiters know is gone.
+    /// Checks for a lost wake-up: while `queue` has jobs, at least one of the clients that are blocked at node `id`
+    /// must be awake. A lagging node is skipped. Its state may still contain a job that, as its clients have learned
+    /// from the leader, was already popped.
     pub(crate) fn check_no_wake_up_is_lost(&mut self, id: PeerId, queue: Queue) {
         let Process { peer, waiters, .. } = self.nodes[id].running();
         let applied = peer.applied();
@@ -33,7 +34,8 @@ impl Cluster {
         }
     }
 
-    /// Checks that a waiter that is about to send its pop through the log has evidence of a job.
+    /// Checks that a blocked client sends a pop, which costs a log entry, only if it has seen evidence that a job
+    /// exists. Without such evidence it must use a read.
     pub(crate) fn check_waiter_may_write(&mut self, id: PeerId, client: usize) {
         let wait = self.nodes[id].running().waiters.clients[client].wait.as_ref();
         let has_reason = wait.is_some_and(|wait| wait.has_sign_of_job);

@@ -2,8 +2,8 @@
 //!
 //! A majority of the voters always keeps its data, since otherwise nothing could be committed.
 //!
-//! A rollback is noticed only if a running peer remembers more than the backup holds (see
-//! `storage_identity.rs` in Raft's rules). So a follower is rolled back only while its leader
+//! A node can detect that its directory was rolled back only with the help of a running peer that remembers a later
+//! state of that node (see `storage_identity.rs` in the Raft crate). So a follower is rolled back only while its leader
 //! runs, and a leader only while its followers run.
 
 use std::time::Duration;
@@ -71,7 +71,8 @@ impl Cluster {
         self.engine.schedule(millis(1), Event::Start(victim));
     }
 
-    /// Before about half of all starts, checks that the node refuses the next node's directory.
+    /// Checks that node `id` refuses to open the data directory of the node with the next higher id. This is called
+    /// before each start of a node, and does the check about half of the time.
     pub(super) fn try_foreign_directory(&mut self, id: PeerId) {
         let node = &self.nodes[id];
         let Some(neighbour) = self.nodes.iter().find(|other| other.id > id) else { return };
@@ -89,8 +90,8 @@ impl Cluster {
         });
     }
 
-    /// Gives a stopped node the file system `fs`, which holds `state`. The checks no longer require
-    /// the node to be consistent with the messages that it sent earlier.
+    /// Replaces the disk of a stopped node with the file system `fs`, which holds `state`. From then on, the checks no
+    /// longer expect the node to remember the votes and acknowledgements that it sent earlier.
     pub(crate) fn replace_directory(&mut self, id: PeerId, fs: SimFs, state: DurableState) {
         let fs = self.with_mutant(fs);
         self.terms.forget_votes_of(id);
@@ -115,7 +116,8 @@ impl Cluster {
         };
         let intact_voters = configuration.voters().iter().filter(|&&id| keeps_data(id)).count();
 
-        // Raft tracks storage ids only if each new leader appends an entry.
+        // Raft detects data loss by recording an id for each member's storage. It records those ids only if each new
+        // leader appends a no-op entry.
         self.config.raft.no_op_on_election
             && self.config.membership.interval_max.is_none()
             && self.config.faults.dead_disks_max == 0
@@ -129,8 +131,8 @@ impl Cluster {
         node.peer().filter(|_| node.is_responsive(self.engine.now))
     }
 
-    /// Whether the leader of the current term of `victim` knows that `victim` has a later term or a
-    /// longer log than `backup`.
+    /// Whether the leader can detect a rollback of `victim` to `backup`. That is the case if the leader of the victim's
+    /// current term has seen the victim with a later term or a longer log than `backup` holds.
     fn leader_remembers_more(&self, victim: PeerId, backup: &DurableState) -> bool {
         let Some(term) = self.nodes[victim].peer().map(Peer::current_term) else { return false };
         self.nodes.iter().filter_map(|node| self.responsive_peer(node)).any(|leader| {
@@ -141,7 +143,8 @@ impl Cluster {
         })
     }
 
-    /// Whether all other nodes follow `victim` in a later term than that of `backup`.
+    /// Whether the followers can detect a rollback of their leader `victim` to `backup`. That is the case if all other
+    /// nodes follow `victim` in a later term than the one in `backup`.
     fn followers_remember_more(&self, victim: PeerId, backup: &DurableState) -> bool {
         self.nodes.iter().filter(|node| node.id != victim).all(|node| {
             self.responsive_peer(node).is_some_and(|follower| {

@@ -22,8 +22,8 @@ const WRITE_MIN: Duration = micros(50);
 const STALL_MIN: Duration = millis(1);
 const HEALED_WRITE: Range<Duration> = micros(100)..micros(1_500);
 const FAST_SNAPSHOT: Range<Duration> = Duration::ZERO..micros(1_500);
-/// The duration of a snapshot of a large state. Meanwhile the log grows, or a leader's snapshot
-/// supersedes this one.
+/// How long it takes to write a snapshot of a large state. In that time the log can grow, or a newer snapshot can
+/// arrive from the leader.
 const SLOW_SNAPSHOT: Range<Duration> = Duration::ZERO..secs(2);
 const RESTART_DELAY: Range<Duration> = millis(1)..secs(4);
 /// A planned crash comes within this many disk operations.
@@ -34,7 +34,8 @@ const SLOW_SNAPSHOT_PERMILLE: u64 = 300;
 const BACKUP_PERMILLE: u64 = 300;
 /// The share of starts that crash during or soon after recovery.
 const CRASH_AT_START_PERMILLE: u64 = 100;
-/// Each power cut draws from this list the share of unsynced writes that survive.
+/// The possible shares, in permille, of unsynced writes that survive a power cut. Each power cut picks one of them at
+/// random.
 const SURVIVING_PERMILLE: [u64; 5] = [0, 100, 500, 900, 1000];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +80,8 @@ impl Cluster {
         self.engine.schedule_within(durations, Event::SnapshotWritten(self.nodes[id].process_id()));
     }
 
-    /// If the disk fails here, the node stops only at the next write of its log.
+    /// Completes the snapshot that the node is writing. A disk failure during this write does not stop the node
+    /// immediately. The node stops at its next log write.
     pub(crate) fn finish_snapshot(&mut self, id: PeerId) {
         let now = self.engine.now;
         self.peer_mut(id).finish_snapshot(now);
@@ -143,7 +145,7 @@ impl Cluster {
         self.after_stop(id, kind);
     }
 
-    /// Reduces the disk to the data that survives the stop, and schedules the restart.
+    /// Discards the disk contents that do not survive this `kind` of crash, and schedules the node's restart.
     fn after_stop(&mut self, id: PeerId, kind: CrashKind) {
         *self.outbox.lock() = Outbox::default();
         self.engine.count(Counter::Crashes);
@@ -217,7 +219,7 @@ impl Cluster {
             // A node that joins later knows no member.
             Configuration::default()
         };
-        // Seed 0 would make the peer take its seed from the system.
+        // Avoid the seed 0, which would make the peer pick a random seed and so break determinism.
         let seed = self.engine.random.next_u64() | 1;
         let options = PeerOptions {
             raft: Options { seed, ..self.config.raft.clone() },

@@ -30,20 +30,22 @@ const ERROR_WITHIN_OPERATIONS: u64 = 30;
 
 /// The share of faults that deliberately target a leader.
 const HIT_LEADER_PERMILLE: u64 = 400;
-/// The share of faults that also close connections of their victim, and the share of the other
-/// nodes whose connection closes then.
+/// The share of faults that also close some of the victim's connections. In such a fault, `HANG_UP_PER_NODE_PERMILLE`
+/// is the probability that each other node sees its connection close.
 const HANG_UP_PERMILLE: u64 = 100;
 const HANG_UP_PER_NODE_PERMILLE: u64 = 700;
 /// The share of pairs of nodes that a partial partition disconnects.
 const CUT_PAIR_PERMILLE: u64 = 400;
-/// The share of disk errors that are permanent, while another permanent failure is allowed.
+/// The share of disk faults that destroy the disk permanently. This applies only while the run's limit on dead disks
+/// has not been reached.
 const DISK_DIES_PERMILLE: u64 = 300;
 /// The share of temporary disk faults that are errors. The others are short writes.
 const ERROR_PERMILLE: u64 = 800;
 /// The share of full disks that hit all nodes at once.
 const ALL_DISKS_FULL_PERMILLE: u64 = 300;
 
-/// The faults that stop a leader, or its messages, right after it has appended a configuration.
+/// The faults that may hit a leader right after it has appended a new configuration. Each of them either stops the
+/// leader or blocks its messages.
 const FAULTS_AFTER_CHANGE: [FaultKind; 6] = [
     FaultKind::Kill,
     FaultKind::PowerCut,
@@ -198,8 +200,8 @@ impl Cluster {
     /// The disk of `victim` dies, or fails in one of its next operations.
     fn fail_disk(&mut self, victim: PeerId) {
         let dead_disks = self.nodes.iter().filter(|node| node.disk.is_dead).count();
-        // Until the bootstrap is complete, the cluster needs every node that voted for its first
-        // leader.
+        // Do not destroy a disk during the cluster's bootstrap. Until the bootstrap is complete, the cluster needs
+        // every node that voted for its first leader.
         let can_spare_a_voter =
             !self.config.raft.no_op_on_election || is_bootstrapped(self.committed_configuration());
         let may_die = dead_disks < self.config.faults.dead_disks_max && can_spare_a_voter;
@@ -237,7 +239,8 @@ impl Cluster {
         self.engine.network.reconnect_all();
 
         for id in self.nodes.ids() {
-            // The planned crash has happened, although the peer has not noticed it yet.
+            // A planned crash begins with the disk failing. If the disk has already failed but the peer has not noticed
+            // yet, complete the crash now.
             let disk = &self.nodes[id].disk;
             if disk.is_crash_planned && disk.fs.has_failed() {
                 self.crash(id, CrashKind::Kill);
@@ -246,8 +249,8 @@ impl Cluster {
             let node = &mut self.nodes[id];
             node.disk.clear_faults();
             if node.resumes_at(self.engine.now).is_some() {
-                // Events that were postponed until the end of the pause, including the timer, are
-                // still scheduled for that time. The process therefore needs a new timer.
+                // End the pause early. The events that the pause has postponed, including the peer's timer, are still
+                // scheduled for its original end. The process therefore needs a new timer.
                 node.running().paused_until = None;
                 node.running().timer = None;
                 self.set_timer(id);

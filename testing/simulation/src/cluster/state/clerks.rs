@@ -54,7 +54,8 @@ impl Clerk {
         self.open_seqs.clear();
     }
 
-    /// The request for `operation`. It acknowledges all answers below the oldest open operation.
+    /// Builds the request for `operation`. The request also tells the store which cached results it may discard: those
+    /// with a lower sequence number than the clerk's oldest unanswered operation.
     pub(crate) fn request_for(&self, operation: &OpenOperation) -> Request {
         let acked_below = if self.client == operation.client {
             self.open_seqs.first().copied().unwrap_or(self.next_seq)

@@ -31,7 +31,8 @@ pub(crate) struct LeaderRecord {
     pub(crate) term: Term,
     /// When each member last replied.
     pub(crate) last_heard: BTreeMap<PeerId, Instant>,
-    /// For each follower, the entries at which it reported a conflict since its log last matched.
+    /// For each follower, the entries at which it has rejected an `AppendEntries` because of a log mismatch. The list
+    /// is cleared when the follower accepts a request.
     pub(crate) conflicts: BTreeMap<PeerId, Vec<EntryId>>,
 }
 
@@ -46,8 +47,8 @@ pub(crate) struct LastStep {
 /// The process that runs on a node.
 pub(crate) struct Process {
     pub(crate) peer: Peer<Store>,
-    /// The requests that wait for the peer's reply, keyed by the `reply_to` number that the peer
-    /// was given.
+    /// The incoming requests to which the peer has not replied yet. The key is the `reply_to` number that was passed to
+    /// the peer with the request, and that the peer quotes in its reply.
     pub(crate) incoming: BTreeMap<u64, IncomingCall>,
     pub(crate) next_incoming: u64,
     /// When the earliest scheduled timer event is due.
@@ -96,11 +97,11 @@ pub(crate) struct Disk {
     pub(crate) is_dead: bool,
     /// Whether the machine will crash during one of the next operations.
     pub(crate) is_crash_planned: bool,
-    /// Writes of the log that begin before this time complete after it.
+    /// The end of a disk stall. A log write that begins before this time does not complete until this time.
     pub(crate) stalled_until: Option<Instant>,
     /// A copy that was taken while the node was down.
     pub(crate) backup: Option<SimFs>,
-    /// The acknowledged state at the moment when the data was lost or rolled back.
+    /// If the node's data was lost or rolled back: what the disk had durably stored just before that.
     pub(crate) lost_state: Option<DurableState>,
 }
 

@@ -16,9 +16,10 @@ use crate::mutant::ServiceMutant;
 use crate::queues::action::Queue;
 use crate::queues::observation::has_jobs;
 
-/// The peers' whole states are compared at every index that is a multiple of this.
+/// The whole states of the peers are compared with each other at every log index that is a multiple of this number.
 const STATE_COMPARED_EVERY: Index = 8;
-/// One snapshot in this many is written by the applier itself, as it does for small states.
+/// One in this many snapshots is written *inline*, by the thread that applies entries instead of in the background.
+/// Production does that for small states.
 const INLINE_SNAPSHOT_EVERY: u64 = 3;
 
 /// A command that a peer has applied.
@@ -69,8 +70,8 @@ impl Store {
         if level > Level::ONE {
             machine.apply_at(0, Request::raise_level(level)).expect("a raise is not refused");
         }
-        // In production, only large states reuse files of their previous snapshot. Force these
-        // small states to do so too, and keep an arbitrary number of the files.
+        // A snapshot can reuse files of the previous snapshot, but in production only large states do so. Force the
+        // small simulated states to reuse files too, and keep an arbitrary number of them.
         machine.set_keep(|parts, new, whole| (new ^ whole) as usize % (parts.len() + 1));
         Self {
             machine,
@@ -83,8 +84,8 @@ impl Store {
         }
     }
 
-    /// Records that the store belongs to a node that has run before, and now supports feature level
-    /// `level`.
+    /// Records that the node has restarted, so that the entries that this store applies may be replays. `level` is the
+    /// highest feature level that the node's build supports.
     pub(crate) fn note_restart(&mut self, level: Level) {
         self.is_restarted = true;
         if self.mutant == Some(ServiceMutant::ReplaysByHighestLevel) && level > Level::ONE {
@@ -121,7 +122,8 @@ impl Store {
         add_bytes(0, &self.machine.to_bytes())
     }
 
-    /// Implements the mutants that forget sessions, by giving the request another client id.
+    /// If a mutant (a planted bug) that loses sessions is active, gives the request a different client id. The store
+    /// then fails to recognise a retry. Otherwise returns the request unchanged.
     fn mutate(&self, id: EntryId, mut request: Request) -> Request {
         let salt = match self.mutant {
             // Every entry is from a new client.
@@ -150,8 +152,8 @@ impl StateMachine for Store {
 
     fn apply(&mut self, id: EntryId, request: Request) -> Outcome {
         let mut outcome = self.machine.apply_at(id.index, self.mutate(id, request.clone()));
-        // The feature level of a state cannot be lowered. So the mutant takes its results from a
-        // new state, which is at level 1.
+        // Imitate the planted bug in which a snapshot loses the feature level. The level of a real state cannot be
+        // lowered, so the result is computed on a new, empty state instead, which is at level 1.
         let has_lost_level =
             self.mutant == Some(ServiceMutant::SnapshotWithoutLevel) && self.restores > 0;
         if has_lost_level && request.client == PROBE_CLIENT && outcome.is_ok() {
@@ -184,7 +186,8 @@ impl StateMachine for Store {
     }
 
     fn published(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
-        // An inline snapshot is published too if it is large, but no state was frozen for it.
+        // There is nothing to do for a snapshot that was written inline, by the thread that applies entries. A large
+        // one is also reported here, but the store has made no frozen copy of its state for it.
         if self.is_last_snapshot_inline() {
             return None;
         }

@@ -31,8 +31,8 @@ impl Build {
 pub(crate) struct Upgrade {
     /// The latest round of each node that has led.
     pub(crate) rounds: BTreeMap<PeerId, (RoundId, LevelRound)>,
-    /// Every entry that raises the level, committed or not. After the first one, no node may be
-    /// downgraded.
+    /// The log entries that any leader has appended to raise the feature level, whether or not they were committed.
+    /// Once there is one, no node may be downgraded.
     pub(crate) raises: Vec<EntryId>,
     /// The number of requests whose answers depend on the level.
     pub(crate) probe_count: u64,

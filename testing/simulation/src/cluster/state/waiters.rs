@@ -41,7 +41,8 @@ pub(crate) struct Wait {
     pub(crate) stage: Stage,
     pub(crate) deadline: Instant,
     pub(crate) has_slept: bool,
-    /// Whether this pop has seen any evidence that there may be a job.
+    /// Whether the client has seen any evidence, during this blocking pop, that the queue may have a job. Only then may
+    /// it send the pop through the log.
     pub(crate) has_sign_of_job: bool,
 }
 

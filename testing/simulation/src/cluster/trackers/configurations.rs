@@ -9,7 +9,8 @@ use super::majority::majorities_overlap;
 use crate::cluster::state::store::Store;
 use crate::engine::invariant::{Checks, Invariant};
 
-/// A configuration is identified by its log entry. The entry `0@0` stands for the initial one.
+/// Records every configuration that a leader has appended, under the id of its log entry. The initial configuration has
+/// no entry, and uses the id `0@0`, which means index zero and term zero.
 #[derive(Debug)]
 pub(crate) struct ConfigurationTracker {
     /// The configuration with which the first nodes were started.
@@ -53,8 +54,9 @@ impl ConfigurationTracker {
         self.appended.values().any(|configuration| configuration.is_retired(peer))
     }
 
-    /// Records that the log of `peer` holds `configuration` at `id`, after the one at `previous`.
-    /// The first peer that is seen with an entry is the leader that has just appended it.
+    /// Records that the log of `peer` holds `configuration` in the entry `id`. `previous` is the entry of the preceding
+    /// configuration in that log. The first peer for which an entry is recorded is the leader that has just appended
+    /// it.
     pub(super) fn record_append(
         &mut self,
         peer: &Peer<Store>,
@@ -81,11 +83,13 @@ impl ConfigurationTracker {
         }
     }
 
-    /// Checks that each configuration of the current step overlaps with every configuration that
-    /// may be in force: the latest committed one, and all that can still be committed.
+    /// Checks each configuration that was appended in the current step. Each of its majorities must intersect each
+    /// majority of every configuration that may be in force. Those are the latest committed configuration, and all that
+    /// can still be committed.
     ///
-    /// A deposed leader may append a configuration that can never be committed, because its index
-    /// is taken or its term is below that of `last_committed`. Such a configuration is harmless.
+    /// A deposed leader may append a configuration that can never be committed. That is the case if another entry is
+    /// already committed at its index, or if its term is below the term of `last_committed`. Such a configuration is
+    /// harmless, and is ignored.
     pub(super) fn check_overlaps(&mut self, last_committed: EntryId, checks: &mut Checks) {
         let can_be_committed =
             |index, term| index > last_committed.index && term >= last_committed.term;
@@ -131,7 +135,8 @@ impl ConfigurationTracker {
         });
     }
 
-    /// Whether `found` is the configuration at `id`. A joining peer starts without any members.
+    /// Whether `found` is the configuration that the entry `id` holds. For the initial configuration, an empty one also
+    /// matches, because a joining peer starts without knowing any members.
     fn matches(&self, found: &Configuration, id: EntryId) -> bool {
         found == self.at(id) || (id == EntryId::default() && *found == Configuration::default())
     }

@@ -5,9 +5,9 @@ use oarlock_kvserver::{Answer, Batch, ClientId, Level, Op, OpError, Request};
 /// The client that sends the probes. Each probe is submitted once.
 pub(crate) const PROBE_CLIENT: ClientId = ClientId { born: 0, nonce: 2 };
 
-/// A script that returns 1 at level 1 and 2 at higher levels, and also stores the difference in the
-/// state. It relies on the error for an unknown command, which includes the command's name from
-/// level 2 on.
+/// A script that returns 1 at feature level 1, and 2 at higher levels. It detects the level from the error for an
+/// unknown command, which includes the command's name from level 2 on. It also stores that error in a key, so that
+/// executing it at the wrong level changes the state.
 const TELL_LEVEL: &str = "local said = redis.pcall('nosuchcommand').err \
                           redis.call('SET', 'said', said) \
                           return string.find(said, 'nosuchcommand') and 2 or 1";
@@ -20,8 +20,8 @@ pub(crate) fn plain_probe(seq: u64) -> Request {
     Request { client: PROBE_CLIENT, seq, acked_below: seq, ops: vec![eval(TELL_LEVEL)] }
 }
 
-/// A batch with the commands of two clients. The first client's commands are too slow, and are
-/// postponed without effect. The second client's commands are executed.
+/// Builds a probe that batches the commands of two clients. The first client's commands exceed the work that a batch
+/// allows, so the store must postpone them without any effect. The second client's commands must be executed.
 pub(crate) fn batch_probe(seq: u64) -> Request {
     let mut batch = Batch::default();
     batch.push(2, false);

@@ -46,14 +46,15 @@ impl LockState {
 pub(crate) struct LockTracker {
     /// For each request that takes a lock, the earliest time at which the lock may expire.
     earliest_expiry: BTreeMap<u64, Instant>,
-    /// For each request that releases a lock, the holder that it releases.
+    /// For each request that releases a lock, the request that acquired that lock. Both are identified by their
+    /// sequence numbers.
     releases: BTreeMap<u64, u64>,
     /// The locks after each applied command.
     states: BTreeMap<Index, LockState>,
     /// For each node, the maximum amount by which its wall clock has been ahead.
     highest_skews: BTreeMap<PeerId, Duration>,
-    /// The same maximum for leaders that were the only member, and so had no other clock to compare
-    /// with.
+    /// The maximum amount by which a leader's wall clock has been ahead while that leader was the only member. Such a
+    /// leader has no other clock to compare with.
     highest_lone_skew: Duration,
     pub(crate) expired_count: u64,
     pub(crate) released_count: u64,
@@ -81,9 +82,9 @@ impl LockTracker {
         self.highest_lone_skew = skew.max(self.highest_lone_skew);
     }
 
-    /// Checks that the replicated Unix time in `state` is ahead of `true_time` by no more than at
-    /// least two wall clocks have been. Any such lead makes keys with an absolute expiry time
-    /// expire early.
+    /// Checks that a single wrong wall clock cannot move the replicated Unix time forward, which would make keys with
+    /// an absolute expiry time expire early. If the time in `state` is ahead of `true_time`, at least two nodes' wall
+    /// clocks must have been that far ahead. The exception is the clock of a leader that was the only member.
     pub(crate) fn check_unix_time(
         &self,
         state: LockState,

@@ -25,8 +25,9 @@ struct HashedEntry {
 pub(crate) struct LogMirror {
     /// The last entry that the peer's snapshot covers.
     base: EntryId,
-    /// The entry before `entries`. It lags behind `base` during a step, because one step can both
-    /// commit entries and compact them.
+    /// The entry that precedes the first one in `entries`. It normally equals `base`, the last entry of the snapshot.
+    /// During a step it can be older, because one step can both commit entries and compact them, and the checks still
+    /// need those entries.
     before_first: EntryId,
     entries: VecDeque<HashedEntry>,
     last: EntryId,
@@ -198,7 +199,8 @@ impl LogTracker {
                     let hash = prefix.expect("some peer held a snapshot's last entry").hash;
                     HashedEntry { id: mirror.base, hash }
                 }
-                // The entry is inside a snapshot. The hash of the snapshot's last entry covers it.
+                // The entry has been compacted into a snapshot. It is checked indirectly, because the hash of the
+                // snapshot's last entry covers all earlier entries.
                 None => continue,
             };
 
@@ -243,7 +245,8 @@ impl LogTracker {
     ) {
         let Some(&last) = self.committed.last() else { return };
         let holds_it = last.id.index <= mirror.base.index || mirror.at(last.id.index) == Some(last);
-        // A delayed vote can elect the leader of a term that is already over.
+        // A delayed vote can elect a leader for an old term after a later term has committed entries. That leader need
+        // not have those entries.
         let is_term_over = last.id.term >= peer.current_term();
         checks.require(Invariant::LeaderCompleteness, holds_it || is_term_over, || {
             format!("S{} leads T{} without {}", peer.id(), peer.current_term(), last.id)

@@ -20,7 +20,8 @@ pub(super) fn majorities_overlap(one: &Configuration, other: &Configuration) -> 
         return true;
     }
 
-    // Try every subset of all voters as a majority of `one`, and the rest as a majority of `other`.
+    // Search for two disjoint majorities. Try every subset of the voters as a majority of `one`, and test whether the
+    // remaining voters are a majority of `other`.
     let all = one.iter().chain(&other).fold(0, |all, voters| all | voters);
     let mut subset = all;
     loop {
@@ -34,7 +35,8 @@ pub(super) fn majorities_overlap(one: &Configuration, other: &Configuration) -> 
     }
 }
 
-/// The one or two sets of voters of a configuration, with one bit for each peer.
+/// The voters of a configuration as a bit mask, with one bit for each peer. A joint configuration gives two masks, one
+/// for the old voters and one for the new ones.
 fn voter_masks(configuration: &Configuration) -> Vec<u64> {
     let mask = |voters: &BTreeSet<PeerId>| voters.iter().fold(0, |mask, peer| mask | 1 << peer.0);
     let sets = [configuration.voters(), configuration.outgoing()];

@@ -37,19 +37,21 @@ pub(crate) struct Oracle {
     applied: BTreeMap<Index, FirstApplication>,
     /// The versions of each key, oldest first.
     versions: BTreeMap<Vec<u8>, Vec<Version>>,
-    /// By client and sequence number: where each request was executed, and its answers.
+    /// The requests that have been executed, keyed by client and sequence number. The value is the log index at which
+    /// the request was executed, and its results.
     executed: BTreeMap<(ClientId, u64), (Index, Answers)>,
     /// How many entries repeated a request that was already executed.
     pub(crate) duplicate_count: u64,
     /// The level that the committed entries have set.
     pub(crate) level: Level,
-    /// How many probes were executed at level 1, and how many above.
+    /// The number of probes (requests whose result depends on the feature level) that were executed at level 1, and the
+    /// number at higher levels.
     pub(crate) probe_counts: [u64; 2],
 }
 
 impl Oracle {
-    /// Checks a command that `peer` has applied: against the model if no peer has applied it yet,
-    /// and otherwise against the first peer.
+    /// Checks the result of a command that `peer` has applied. If `peer` is the first to apply it, the result is
+    /// compared with the model's. Otherwise it is compared with the result of the first peer.
     pub(crate) fn check_applied(
         &mut self,
         peer: PeerId,
@@ -123,8 +125,8 @@ impl Oracle {
                 },
             );
         }
-        // Skip clock ticks, which have no sequence number, and lock requests: the lock tracker
-        // checks both. Queue requests have their own tracker too.
+        // The model executes only the clerks' requests. Entries that advance the clock (sequence number 0) and lock
+        // requests are checked in `locks.rs`, and queue requests in `queues.rs`.
         if *seq == 0 || *client == LOCK_CLIENT || *client == QUEUE_CLIENT {
             return;
         }
@@ -161,8 +163,9 @@ impl Oracle {
         answer
     }
 
-    /// Checks the `answers` that a clerk got for a write. When the write was issued, clerks had
-    /// observed the log up to `observed`. Returns the index at which the write took effect.
+    /// Checks the `answers` that a clerk got for a write. `observed` is the highest log index whose effect any clerk
+    /// had seen when the write was issued, so the write must take effect after it. Returns the index at which the write
+    /// took effect.
     pub(crate) fn check_write(
         &self,
         (client, seq): (ClientId, u64),
@@ -182,8 +185,9 @@ impl Oracle {
         executed.map_or(observed, |(index, _)| *index)
     }
 
-    /// Checks the value that a read of `key` has `found`. When the read was issued, clerks had
-    /// observed the log up to `observed`. Returns how far they have observed it now.
+    /// Checks the value `found` that a read of `key` has returned. `observed` is the highest log index whose effect any
+    /// clerk had seen when the read was issued, so the value must not be older than that. Returns the highest index
+    /// that the clerks have seen, including this read.
     pub(crate) fn check_read(
         &self,
         key: &[u8],

@@ -13,7 +13,8 @@ use crate::queues::observation::Observation;
 /// id.
 pub(crate) const QUEUE_CLIENT: ClientId = ClientId { born: 0, nonce: 3 };
 
-/// The queues of a state machine, and the result of a check of its chunks.
+/// The contents of the job queues in one state machine. It also holds the result of a consistency check of the chunks,
+/// the blocks in which collections store their elements.
 #[derive(Debug)]
 pub(crate) struct QueueStates {
     observed: [Observation; Queue::ALL.len()],
@@ -24,7 +25,8 @@ impl QueueStates {
     pub(crate) fn of(machine: &KvMachine) -> Self {
         let keyspace = machine.keyspace();
         let chunks = keyspace.check_chunks();
-        // A read of a collection that lacks a chunk would panic, and hide the better message.
+        // Read the queues only if the consistency check has passed. Reading a collection with a missing chunk would
+        // panic, and hide the check's more useful message.
         let observe = |queue| chunks.is_ok().then(|| Observation::of(queue, keyspace));
         Self { observed: Queue::ALL.map(|queue| observe(queue).unwrap_or_default()), chunks }
     }

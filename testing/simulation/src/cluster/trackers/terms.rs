@@ -16,7 +16,7 @@ pub(crate) struct TermTracker {
     leaders: BTreeMap<Term, PeerId>,
     /// The candidate that each voter chose in each term.
     votes: BTreeMap<(PeerId, Term), PeerId>,
-    /// Voter, term and candidate of the votes that were on a directory that was lost afterwards.
+    /// The votes that a node has forgotten because it lost its data directory, as (voter, term, candidate).
     forgotten_votes: BTreeSet<(PeerId, Term, PeerId)>,
     /// The election timeouts with which the latest processes started.
     recent_timeouts: VecDeque<Duration>,
@@ -36,7 +36,8 @@ impl TermTracker {
             format!("S{first_leader} and S{leader} both lead T{term}")
         });
 
-        // A sole voter sends no message, so its own vote is not recorded.
+        // Votes are recorded when they are sent. A node that is the only voter sends no message, so its vote for itself
+        // is missing from the record.
         let voted_for_leader = |voter| {
             voter == leader
                 || self.votes.get(&(voter, term)) == Some(&leader)
@@ -62,8 +63,8 @@ impl TermTracker {
         });
     }
 
-    /// Records that `voter` has lost its data. It may vote again, and its old votes still count for
-    /// elections.
+    /// Records that `voter` has lost its data. It may now vote a second time in a term without violating an invariant.
+    /// Its earlier votes still count towards the majorities of the leaders that it elected.
     pub(crate) fn forget_votes_of(&mut self, voter: PeerId) {
         self.votes.retain(|&(peer, term), &mut candidate| {
             if peer == voter {

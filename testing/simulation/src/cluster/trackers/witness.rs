@@ -1,4 +1,5 @@
-//! A record of what each disk has acknowledged, against which recovery and messages are checked.
+//! Records what each disk has confirmed as durable. The checks compare this record with what recovery finds after a
+//! crash, and with what the peer claims in its messages.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -50,7 +51,7 @@ impl DurableState {
         self.entries.back().map_or(self.base, |(id, _)| *id)
     }
 
-    /// The id of the entry at `index`, if that is in the log or is the base.
+    /// The id of the entry at `index`, if that entry is in the log or is the last entry of the snapshot.
     pub(crate) fn id_at(&self, index: u64) -> Option<EntryId> {
         if index == self.base.index {
             return Some(self.base);
@@ -73,7 +74,8 @@ impl DurableState {
         self.entries.extend(entries.iter().map(id_and_fingerprint));
 
         if let Some(meta) = &write.snapshot {
-            // The entries after a snapshot stay only if the log agrees with it (Figure 13).
+            // The entries after a new snapshot are kept only if the log contains the snapshot's last entry (Figure 13
+            // of the Raft paper).
             let base = meta.last_included;
             if self.id_at(base.index) == Some(base) {
                 self.entries.drain(..(base.index - self.base.index) as usize);

@@ -1,5 +1,5 @@
-//! Makes backups while the [chain](super::chain) is written. A backup must contain a prefix of the
-//! chain.
+//! Makes backups while a client writes the [chain](super::chain), a sequence of keys in which each key is written only
+//! after the previous one was acknowledged. A backup must contain a prefix of that sequence, without gaps.
 
 use std::{fs, thread};
 
@@ -35,8 +35,9 @@ fn back_up(world: &World, number: u64, chain: &Chain) {
     let links = chain.links_in(&destination);
     fs::remove_dir_all(&destination).expect("the backup was just read");
 
-    // Faults may prevent a consistent cut across the groups, and the backup then reports that.
-    // `OlderNodes` is not a valid reason here, because all nodes run the current build.
+    // A backup normally captures all Raft groups at one point in time. Faults may prevent that, in which case the
+    // backup reports the reason in `no_cut`, and may have gaps. The reason `OlderNodes` is not accepted here, because
+    // all nodes run the current build.
     let is_of_one_moment = matches!(no_cut, None | Some(NoCut::OlderNodes));
     let newest = links.last().copied().filter(|_| is_of_one_moment).unwrap_or(0);
     let missing = (1..=acknowledged.max(newest)).find(|link| !links.contains(link));

@@ -1,5 +1,8 @@
-//! Writes large values, so that logs are compacted. It writes far more while a disk is full or a snapshot is
-//! slow, because a node lags only once its spare segments are used up, or its leader's log has moved on.
+//! Writes large values, so that the nodes take snapshots and compact their logs.
+//!
+//! The workload writes far more while a disk is full or a snapshot is slow, because those faults have no effect
+//! otherwise. A node with a full disk falls behind only when it has used up its preallocated log segments. A node needs
+//! a snapshot only when its leader has compacted the entries that it lacks.
 
 use oarlock_kernel::elapsed;
 
@@ -9,8 +12,8 @@ use crate::nodes::world::{Fault, World};
 
 const VALUE_BYTES: usize = 24 << 10;
 
-/// How much is written at the beginning of such a fault: more than all segments that a node has
-/// preallocated.
+/// The number of bytes that are written when a disk becomes full or a snapshot becomes slow. It exceeds the total size
+/// of the log segments that a node has preallocated.
 const BURST_BYTES: usize = 1 << 20;
 
 pub(super) fn run(world: &'static World) {
@@ -31,8 +34,8 @@ pub(super) fn run(world: &'static World) {
             continue;
         }
 
-        // A pub/sub message is a log entry in one group, but is not part of any state. So no
-        // snapshot or slot migration has to carry it.
+        // Use `PUBLISH` half of the time. A pub/sub message makes one group's log grow, but adds nothing to the stored
+        // data, so snapshots and slot migrations stay small.
         if world.permille(500) {
             client.ask_words(&["PUBLISH", "{a}ballast", &value]);
         } else {

@@ -1,7 +1,8 @@
 //! Increments a few keys at random nodes, and caches them at every node with `CLIENT TRACKING`.
 //!
-//! A key's value is its version, so a cached value is stale once a higher one has been
-//! acknowledged. A *tracker* is a connection with `CLIENT TRACKING` and its cache.
+//! A key's value only grows, so it serves as the key's version. A cached value is stale once an increment to a higher
+//! value has been acknowledged. In this file, a *tracker* is a client connection with `CLIENT TRACKING` enabled,
+//! together with its local cache.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -22,7 +23,8 @@ use crate::nodes::world::{Fault, Phase, World, name_of};
 /// node that is cut off.
 const DELAY_MAX: Duration = secs(6);
 
-/// Of two packets that a node sends together on two connections, one arrives at most this much later.
+/// If a node sends two packets at the same moment on different connections, their arrival times differ by at most this
+/// much.
 const SKEW_MAX: Duration = millis(1);
 
 struct Caches {
@@ -108,7 +110,8 @@ impl Tracker<'_> {
         while self.client.is_connected() && world.is_before(Phase::Healed) {
             let key = self.caches.any_key();
             match world.below(40) {
-                // A tracker that only listens gives its node no reason to catch up.
+                // Sometimes send nothing for several seconds. A command would force the node to catch up with the
+                // leader, and invalidations must also arrive without that.
                 0 => self.listen_for(world.duration(secs(1)..secs(9))),
                 1..=4 => self.ping(),
                 5..=14 if world.has_faults() => self.write_on_other_connection(&mut writer, &key),
@@ -148,8 +151,9 @@ impl Tracker<'_> {
         }
         self.listen_for(SKEW_MAX);
 
-        // A slow disk does not delay the event loops. During a slot migration, invalidations may
-        // arrive slightly later.
+        // Check that the invalidation arrived together with the write's reply, unless a fault may have delayed the
+        // node. A slow disk is no such fault, because it does not delay the threads that serve connections. Runs with
+        // slot migrations are skipped, because an invalidation may arrive slightly later during a migration.
         let node = self.client.node;
         let mut faults = world.faults_during(sent_at..elapsed()).into_iter();
         let is_held_up = faults.any(|it| it.delays(node) && it != Fault::SlowDisk(node));
@@ -227,8 +231,8 @@ impl Tracker<'_> {
         let Outcome::Done(reply) = outcome else { return false };
         let Some(keys) = reply.field("invalidate") else { return false };
 
-        // A null invalidation needs a flush or a script from the tracker, and neither happens in a
-        // run.
+        // The invalidation must name its keys, except in `BCAST` mode. A null invalidation would be legitimate only
+        // after a flush of the store, or if the tracking client had run a script. Neither happens in a run.
         let world = self.caches.world;
         let has_names = *keys != Reply::Null;
         world.require(Invariant::InvalidationsHaveNames, has_names || self.is_broadcast, || {

@@ -15,14 +15,16 @@ use crate::engine::random::millis;
 use crate::nodes::client::{Clients, TAGS};
 use crate::nodes::world::World;
 
-/// These characters enclose the chain's name and the link's number in each value. The value holds
-/// two copies, because a block header in a file may split one of them.
+/// Each value contains a marker with the chain's name and the link's number, by which the link can be found in raw
+/// files. These characters enclose the marker. The value holds the marker twice, because a block header in a file may
+/// split one copy.
 const OPENING: char = '<';
 const CLOSING: char = '>';
 
 pub(super) struct Chain {
     name: &'static str,
-    /// For each acknowledged link, the true time from its first attempt to its reply. The links are numbered from 1.
+    /// For each acknowledged link, the interval from its first write attempt to the reply, in the simulation's true
+    /// time. The links are numbered from 1.
     times: Mutex<Vec<Range<SystemTime>>>,
 }
 

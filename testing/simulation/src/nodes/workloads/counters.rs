@@ -1,8 +1,8 @@
-//! Increments counters at every node and gateway, each with one client. Each reply must be one more
-//! than the last, unless a write had an unknown outcome.
+//! Increments counters at every node and gateway. Each counter has a single client, so each reply must be one more than
+//! the previous reply, unless a write in between had an unknown outcome.
 //!
-//! The clients of most workloads send without a break. These also stay idle for seconds, as those
-//! of a quiet application do.
+//! The clients of most workloads send continuously. The clients of this workload sometimes stay idle for seconds, like
+//! those of an application with little traffic.
 
 use std::thread;
 use std::time::Duration;

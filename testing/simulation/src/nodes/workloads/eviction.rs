@@ -25,7 +25,8 @@ const VALUE_BYTES: usize = 12 << 10;
 struct Keys {
     /// The acknowledged keys without an expiry.
     lasting: Vec<String>,
-    /// The acknowledged keys with an expiry, which lies beyond the end of the run.
+    /// The keys with a TTL whose write was acknowledged. The TTL ends after the run, so such a key can disappear only
+    /// through eviction.
     volatile: Vec<String>,
     /// The volatile keys that a read has found missing.
     evicted: BTreeSet<String>,

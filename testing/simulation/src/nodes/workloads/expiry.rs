@@ -20,8 +20,8 @@ use crate::nodes::world::{HEALING_MAX, Phase, World, name_of};
 const NAME: &str = "expires";
 const EVENTS: &str = "__keyevent@0__:expired";
 
-/// The cluster's Unix time may be ahead by this much plus one round trip, which is short unless
-/// links are slow.
+/// The cluster's replicated Unix time may be ahead of the true time by this much, plus one network round trip. The
+/// round trip is short unless links are slow.
 const UNIX_AHEAD_MAX: Duration = millis(100);
 
 /// The number of keys that are set in one pipeline. They expire at different times, so that some
@@ -84,8 +84,8 @@ fn set_and_read(world: &'static World, node: Host) {
         }
     }
 
-    // Check only relative TTLs. While the clocks disagree, an absolute expiry time may be converted
-    // to a much longer TTL.
+    // Check that the last key and the last field do expire. Consider only those with a relative TTL: while the nodes'
+    // clocks disagree, the store may convert an absolute expiry time to a much longer TTL.
     world.wait_until_healed();
     let last_of = |is_field| keys.iter().rfind(|key| !key.is_absolute && key.is_field == is_field);
     for last in [false, true].into_iter().filter_map(last_of) {
@@ -134,7 +134,8 @@ fn read(world: &World, client: &mut Client, key: &Key) {
     let Outcome::Done(reply) = client.ask(&key.read_command()) else { return };
     let now = elapsed();
     let is_early = reply == Reply::Null && now < key.lives_until;
-    // A hash whose fields expire has no expiry itself, so no `volatile-` policy evicts it.
+    // Eviction cannot explain a missing hash field. A `volatile-` policy evicts only keys with a TTL, and here only the
+    // fields have one, not the hash's key.
     let eviction = world.eviction().filter(|_| !key.is_field);
     let long_round_trip =
         (key.is_absolute && world.plan.may_congest_links()).then_some(Excuse::SlowNetwork);

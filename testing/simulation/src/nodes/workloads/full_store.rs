@@ -10,12 +10,13 @@ use crate::nodes::world::World;
 const LIMIT_BYTES: usize = 256 << 10;
 const JOB_BYTES: usize = 8 << 10;
 
-/// The write that takes the data above the limit is still accepted.
+/// The most jobs that the store may accept. One more job than fits is allowed, because the write that takes the data
+/// above `maxmemory` is still accepted.
 const JOBS_MAX: usize = LIMIT_BYTES / JOB_BYTES + 1;
 
 pub(super) fn run(world: &'static World) {
-    // A connection that has popped a job may use the reserve above the limit. So the producers use
-    // separate connections.
+    // Push on connections that never pop. A connection that has popped a job counts as a queue consumer, and may write
+    // to a reserve of space above `maxmemory`. Its pushes would not be refused at the limit.
     let mut producers = Clients::new(world);
     let mut workers = Clients::new(world);
     for round in (0..).take_while(|_| world.has_faults()) {

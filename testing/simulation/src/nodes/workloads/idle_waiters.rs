@@ -1,8 +1,8 @@
 //! Keeps a subscriber and a blocked pop at every node. Neither ever receives data. Both reconnect
 //! as soon as they are disconnected, as client libraries do.
 //!
-//! As a result, a node receives subscriptions just after it has lost its leader. The
-//! [subscriber](super::subscriber) checks that none of them gets an error.
+//! Because of these reconnects, a node often receives a subscription just after it has lost its leader. The
+//! [subscriber](super::subscriber) module checks that no subscription gets an error reply.
 
 use std::thread;
 

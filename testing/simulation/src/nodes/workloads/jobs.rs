@@ -21,12 +21,12 @@ const POP_TIMEOUT: Duration = secs(3);
 /// A blocked worker must be served within this time after a push, even at a node that is lagging.
 const WAKE_UP_MAX: Duration = secs(2);
 
-/// In a healed cluster, a leased job returns to its queue within this time. A lease lasts ten
-/// seconds.
+/// Once the faults have ended, a popped job that never reached its worker must return to its queue within this time.
+/// The store returns such a job when its lease expires, which takes ten seconds.
 const RETURN_MAX: Duration = secs(20);
 
-/// Slightly longer than the time after a reply during which a TCP reset returns the job to its
-/// queue.
+/// If a worker's connection is reset shortly after the reply to a pop, the node returns the job to its queue. This
+/// duration is slightly longer than that window.
 const HOLD: Duration = millis(1500);
 
 struct Queue {
@@ -42,14 +42,15 @@ struct Jobs {
     history: oarlock_messaging::Jobs<u64, Push>,
     /// For each job that the worker left unread in its socket, when the worker died.
     dropped_at: BTreeMap<u64, Duration>,
-    /// When the last pop ended with an unknown outcome. Any job that was pushed before then may be
-    /// leased.
+    /// The last time at which a pop ended with an unknown outcome. That pop may have taken any job that was pushed
+    /// earlier, and such a job is out of the queue until its lease expires.
     last_doubt: Duration,
 }
 
 impl Jobs {
-    /// Whether the job must have stayed in the queue, because no pop with an unknown outcome can
-    /// have taken it. Such a pop may still take effect a few seconds later.
+    /// Whether the job of `push` is certain to have stayed in the queue, because no pop with an unknown outcome can
+    /// have taken it. Such a pop may still take effect a few seconds after its error, so the push must be well after
+    /// the last one.
     fn was_in_queue(&self, push: &Push) -> bool {
         self.last_doubt.is_zero() || push.sent_at > self.last_doubt + secs(10)
     }
@@ -100,8 +101,9 @@ impl Queue {
             self.pop(&mut client);
         }
 
-        // An unread job may be lost if its node exited at about the same time. An exiting node acks
-        // the jobs whose replies have arrived, or it may never see the reset.
+        // Permit the loss of a job if its worker died without reading the reply, and the node exited at about the same
+        // time. A node that shuts down treats every job whose reply reached the client's socket as delivered. A node
+        // that is killed may never see the connection reset.
         let mut jobs = self.jobs.lock();
         for (job, at) in std::mem::take(&mut jobs.dropped_at) {
             let faults = self.world.faults_during(at.saturating_sub(HOLD)..at + HOLD);
@@ -183,8 +185,9 @@ impl Queue {
         }
     }
 
-    /// Checks that the worker received its job soon after `due_since`. A full disk on its node is
-    /// no excuse: that node receives no entries, but can still reach the leaders.
+    /// Checks that the blocked worker received its job soon after `due_since`, the time from which a job was available.
+    /// The check is skipped after any fault except a full disk on the worker's node. Such a node cannot store new log
+    /// entries, but it can still reach the leaders, and so must still serve the worker.
     fn check_wake_up(&self, due_since: Duration) {
         let now = elapsed();
         let time = due_since.saturating_sub(WAKE_UP_MAX)..now;

@@ -15,12 +15,13 @@ use crate::nodes::excuse::Excuse;
 use crate::nodes::long_script::LongScript;
 use crate::nodes::world::{World, name_of, note};
 
-/// The number of scripts in the pipeline. Each becomes a separate request, because it needs the
-/// slow-command slot.
+/// The number of scripts in the pipeline. The node sends each script to the leader as a separate request, because slow
+/// commands are executed one at a time.
 const SCRIPTS: usize = 6;
 const SCRIPT_TIME: Duration = millis(10);
 
-/// The reply to `CLIENT KILL` waits no longer than this for the request in flight.
+/// `CLIENT KILL` replies only when the killed client's request in flight has finished, but waits at most this long for
+/// it.
 const KILL_WAIT_MAX: Duration = secs(10);
 
 pub(super) fn run(world: &'static World) {
@@ -42,16 +43,17 @@ pub(super) fn run(world: &'static World) {
     }
 }
 
-/// Returns a description of the kill if the repair must survive, and `None` if there is nothing to
-/// check.
+/// Starts a client that sends scripts that write `key`, kills that client, and then overwrites `key` (the repair). If
+/// the repaired value must survive, returns a description of the kill for use in a failure message. Returns `None` if
+/// the outcome leaves nothing to check.
 fn kill_and_repair(world: &'static World, operators: &mut Clients, key: &str) -> Option<String> {
     let mut victim = Client::victim(world, world.any_node(), Excuse::KilledClient);
     let Outcome::Done(info) = victim.ask("CLIENT INFO") else { return None };
     let info = text_of(&info);
     let addr = info.split(' ').find_map(|field| field.strip_prefix("addr="))?;
 
-    // The victim's scripts wait for the slow-command slot behind those of another client, so a
-    // repair can overtake them.
+    // Let another client send slow scripts first. Slow commands run one at a time, so the victim's scripts queue behind
+    // those. The repair is a fast command, and can therefore overtake the victim's scripts.
     let began = elapsed();
     let mut bystander = Client::new(world, world.any_node());
     let beside = LongScript::new(&world.plan, SCRIPT_TIME, &format!("{key}.beside"));

@@ -18,8 +18,8 @@ const HASH_BYTES_MAX: usize = 12_000_000;
 /// Each client sends one command per period.
 const PERIOD: Duration = secs(4);
 
-/// A write with a large reply, like the pop of a large job. Unlike a pop it needs no large push, which every replica
-/// would have to write to its log.
+/// A script that counts as a write and has a large reply, like the pop of a large job. A real pop would need a large
+/// push first, which every replica would have to write to its log.
 const COUNT_AND_GET: &str = "redis.call('INCR', KEYS[2]) return redis.call('GET', KEYS[1])";
 
 pub(super) fn run_reads(world: &'static World) {
@@ -46,7 +46,8 @@ pub(super) fn run_writes(world: &'static World) {
     });
 }
 
-/// Sends a write from the operator's host, whose links are never slow. Otherwise the data could take most of the run.
+/// Stores the initial data with the command `words`. The command is sent from the operator's host, whose links are
+/// never slow. Over a slow link, sending the data could take most of the run.
 fn load(world: &'static World, words: Vec<String>) {
     let write = move || {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();

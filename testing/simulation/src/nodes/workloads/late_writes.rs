@@ -1,8 +1,8 @@
-//! Writes a new key at every node on each [beat](time_to_beat), and watches the writes whose
-//! outcome is unknown (*in doubt*).
+//! Checks that a write with an unknown outcome (a write *in doubt*) does not take effect arbitrarily late. Clients at
+//! every node write a new key on each [beat](time_to_beat), a periodic moment at which many clients send together.
 //!
-//! Such a write has a deadline by which it must have taken effect. A key that is missing after that
-//! deadline must still be missing in the healed cluster.
+//! A write in doubt has a deadline, after which it must no longer take effect. So a key that is missing after that
+//! deadline must still be missing at the end of the run.
 
 use std::thread::{self, Scope, sleep};
 use std::time::Duration;
@@ -18,11 +18,11 @@ use crate::nodes::client::{Client, Clients, Outcome, TAGS};
 use crate::nodes::excuse::Excuse;
 use crate::nodes::world::{Fault, Phase, World, name_of, time_to_beat};
 
-/// With this many clients, some writes queue in their node behind earlier requests. The first
-/// client waits for every reply.
+/// The number of writing clients at each node. With this many, some writes queue in the node behind earlier requests.
+/// The first client of each node waits for every reply, however long it takes.
 const CLIENTS_PER_NODE: usize = 4;
 
-/// The other clients close their connection after this long without a reply.
+/// All clients except the first of each node close their connection if they get no reply for this long.
 const PATIENCE: Duration = millis(800);
 
 /// A write in doubt takes effect within this time after its error or the end of its connection, or
@@ -32,16 +32,16 @@ const DOUBT_MAX: Duration = secs(5);
 /// A node notices a pause of this length.
 const PAUSE_MIN: Duration = secs(2);
 
-/// The maximum delay between the recorded start of a pause and its real start, and also for a
-/// client's disconnect to reach the node's machine.
+/// A tolerance for two short delays. One is the time from recording a pause of a node until the node really stops. The
+/// other is the time that a client's disconnect takes to reach the node's machine.
 const MARGIN: Duration = millis(20);
 
 struct LateWrites {
     world: &'static World,
     /// The writes in doubt whose keys have not been read yet, each with its deadline.
     in_doubt: Mutex<Vec<(Write, Duration)>>,
-    /// The writes that must no longer take effect, each with the invariant that says so and the
-    /// time from which it applies.
+    /// The writes that must no longer take effect. Each is stored with the invariant that would be violated if it did,
+    /// and the time from which that applies.
     overdue: Mutex<Vec<(Write, Invariant, Duration)>>,
 }
 
@@ -79,8 +79,8 @@ pub(super) fn run(world: &'static World) {
     }
 }
 
-/// Returns an excuse for `write` taking effect after a read at `read_at` found its key missing. A
-/// long command of another client is not an excuse.
+/// A read at `read_at` found the key of `write` missing. Returns the documented exception, if any, that allows the
+/// write to take effect after that read. Another client's long-running command is not such an exception.
 fn excuse_for(world: &World, write: &Write, read_at: Duration) -> Option<Excuse> {
     let faults = world.faults_during(write.sent_at..read_at);
     let full_disks = faults.iter().filter(|fault| matches!(fault, Fault::FullDisk(_))).count();
@@ -124,9 +124,10 @@ impl LateWrites {
         self.overdue.lock().push((write, invariant, since));
     }
 
-    /// Watches a write whose client disconnected without waiting for the reply. The time bound
-    /// starts when the node can see the disconnect. A delayed node sees it later, and gives a
-    /// guarantee only after a long pause.
+    /// Sets the deadline for a write whose client disconnected without waiting for the reply. The time bound starts
+    /// when the node can see the disconnect. If a fault has delayed the node, that moment is unknown, and the write is
+    /// normally not checked. The exception is a long pause of the node's process, for which there is a separate
+    /// guarantee.
     fn watch_after_leaving(&self, write: Write) {
         if !self.world.is_delayed(write.node, write.sent_at..write.ended_at) {
             let due = write.ended_at + MARGIN + DOUBT_MAX;
@@ -154,8 +155,9 @@ impl LateWrites {
         self.in_doubt.lock().push((write, due));
     }
 
-    /// Reads the keys of the writes that are due, and waits for each reply however long it takes. Each node has such a
-    /// reader, and the first reply counts.
+    /// Runs the reader at `node`, which reads the key of each write whose deadline has passed. It waits for each reply
+    /// however long that takes. Every node has such a reader, and the first reply for a key decides whether the write
+    /// has taken effect.
     fn audit(&self, node: Host) {
         let mut client = Client::new(self.world, node);
         while self.world.is_before(Phase::Healed) {

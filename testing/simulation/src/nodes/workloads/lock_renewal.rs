@@ -17,8 +17,9 @@ use crate::nodes::world::{World, name_of};
 
 const TIME_TO_LIVE: Duration = secs(6);
 
-/// A renewal counts as timely if the lock has this much time left. A lock that is being renewed
-/// outlasts any long command if it had 3 s left when that command began.
+/// A renewal must succeed if the lock has at least this much time left when the renewal is sent. The product guarantees
+/// that a long-running command cannot make a renewed lock expire, provided that the lock had 3 s left when that command
+/// began.
 const TIME_LEFT_MIN: Duration = secs(4);
 
 const RENEW: &str =
@@ -29,7 +30,8 @@ const RELEASE: &str =
 struct Lock {
     world: &'static World,
     key: String,
-    /// The last holder that has not begun to release the lock, and until when it may rely on it.
+    /// The client that holds the lock, and the time until which the lock is certain to be valid. This is cleared when
+    /// the holder begins to release the lock.
     lease: Mutex<Option<(String, Duration)>>,
 }
 
@@ -96,8 +98,8 @@ impl Lock {
         }
     }
 
-    /// Checks that it was legitimate for the renewal that was sent at `sent_at` to find the lock
-    /// gone.
+    /// Called when a renewal has found that `holder` no longer has the lock. Checks that the lock was allowed to
+    /// expire, given that the renewal was sent at `sent_at` and the lock was valid until `valid_until`.
     fn check_loss(&self, holder: &str, sent_at: Duration, valid_until: Duration) {
         let now = elapsed();
         let is_early = now < valid_until;

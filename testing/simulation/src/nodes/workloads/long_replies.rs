@@ -1,5 +1,6 @@
-//! Sends writes whose replies are too large for a session to cache, at the moment when another node
-//! is killed or stopped.
+//! Sends writes with very large replies at the moment when another node is killed or stopped. The store normally caches
+//! the reply to each write in the sender's session, so that a retry after a leader change gets the same reply. These
+//! replies are too large for that cache.
 
 use std::thread;
 use std::time::Duration;
@@ -16,16 +17,18 @@ use crate::nodes::world::{Fault, World, name_of, time_to_beat};
 const SCRIPT: &str = "redis.call('INCR', KEYS[1]) return string.rep(string.rep('r', 1000), 600)";
 const REPLY_BYTES: usize = 600_000;
 
-/// The replies to this many scripts exceed a session's limit of 1 MiB.
+/// The number of scripts that are sent together. Their replies together exceed the 1 MiB that a session can cache.
 const SCRIPTS: usize = 2;
 
 /// A node waits this long for a leader. After that, it may legitimately reply `UNKNOWNRESULT`.
 const REQUEST_TIMEOUT: Duration = secs(2);
 
-/// The episode of a fault that strikes at a beat begins at most this long before that beat.
+/// A fault that is timed to a beat (a periodic moment at which many clients send together) is recorded at most this
+/// long before that beat.
 const NOTICE_MAX: Duration = millis(10);
 
-/// This long after a fault has ended, no replica can skip the request by installing a snapshot.
+/// For this long after a fault, a replica may still catch up by installing a snapshot. It would then skip the request
+/// instead of executing it, and so never have the reply.
 const AFTERMATH: Duration = secs(1);
 
 pub(super) fn run(world: &'static World) {
@@ -74,8 +77,8 @@ fn ask(world: &World, client: &mut Client) {
             world.count(Counter::LongReplies);
         }
 
-        // Results that are too large for a session's cache are not migrated with their slot, so
-        // runs with slot migrations are not checked.
+        // Skip the check in runs with slot migrations. A reply that is too large for the session's cache is not copied
+        // when its slot moves, so it may legitimately be lost then.
         let faults = world.faults_during(sent_at.saturating_sub(AFTERMATH)..now);
         let is_own_node_healthy =
             faults.into_iter().all(|fault| ends_other_node(fault, client.node));

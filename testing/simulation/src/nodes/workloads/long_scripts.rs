@@ -23,7 +23,8 @@ pub(super) fn run(world: &'static World) {
             world.count(Counter::LongScripts);
         }
 
-        // The other replicas may begin the script only when the leader has finished it.
+        // Keep excusing delays for one more run of the script. The followers may start executing the script only when
+        // the leader has finished it.
         script_runs.end_in(script.time);
     }
 }

@@ -18,7 +18,8 @@ pub(super) const NO_EVICTION: &str = "noeviction";
 /// long.
 const DOUBT_TIME: Duration = secs(20);
 
-/// A `maxmemory` that holds in every group until it is lifted. No other workload changes the setting meanwhile.
+/// A guard for a `maxmemory` setting that is in force in every Raft group until the workload lifts it. No other
+/// workload changes the setting meanwhile.
 pub(super) struct Limit {
     world: &'static World,
     clients: Clients,
@@ -34,7 +35,8 @@ impl Limit {
     pub(super) fn set(world: &'static World, policy: &str, bytes: usize) -> Self {
         let turn = world.maxmemory_turn.lock();
         if policy != NO_EVICTION {
-            // An evicted key stays missing, so the checks ask whether this excuse has ever applied.
+            // Record that eviction was enabled. A period of length zero is enough: an evicted key stays missing, so the
+            // checks only ask whether eviction has ever been enabled.
             world.begin_excuse(Excuse::Eviction).end_in(Duration::ZERO);
         }
 

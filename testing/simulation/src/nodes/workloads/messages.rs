@@ -30,7 +30,7 @@ const PONG_MAX: Duration = secs(40);
 
 struct Messages {
     world: &'static World,
-    /// The channel of `PUBLISH`. Those of `SPUBLISH` have this name and a hash tag.
+    /// The channel for `PUBLISH`. The shard channels for `SPUBLISH` have the same name, combined with a hash tag.
     channel: &'static str,
     /// What follows the number in each message.
     padding: String,
@@ -45,8 +45,8 @@ struct Messages {
 /// What one connection has received.
 struct Subscriber {
     node: Host,
-    /// It counts as requested with the connection's first subscribe command, and as confirmed with
-    /// the last one.
+    /// The record of all channels of this connection, as a single subscription. It counts as requested when the first
+    /// subscribe command is sent, and as confirmed when the last one is confirmed.
     subscription: Subscription,
     news: Vec<usize>,
 }
@@ -123,8 +123,8 @@ impl Messages {
         };
         thread::scope(|scope| {
             while self.world.is_before(Phase::Healed) {
-                // Use a new thread, so that new subscribers keep arriving while a lagging node
-                // delays the earlier ones.
+                // Run a short-lived subscriber on its own thread, so that new subscribers keep arriving even while a
+                // lagging node delays the earlier ones.
                 if is_brief {
                     scope.spawn(subscribe_once);
                 } else {
@@ -151,12 +151,13 @@ impl Messages {
         Some(subscriber)
     }
 
-    /// Listens until the connection ends, or until a last `PING` is answered. That `PING` is sent
-    /// in the healed cluster, or at once if the subscription `is_brief`.
+    /// Receives messages until the connection ends, or until a final `PING` is answered. If `is_brief` is set, that
+    /// `PING` is sent immediately. Otherwise it is sent once the cluster has recovered from the faults.
     fn follow(&self, client: &mut Client, mut subscriber: Subscriber, is_brief: bool) {
         let node = subscriber.node;
         let since = subscriber.subscription.confirmed_at;
-        // A subscriber that never pings gives its node no reason to catch up.
+        // Most subscribers never send `PING`. A `PING` forces the node to catch up with the leader, and messages must
+        // also arrive without that.
         let pings = self.world.permille(300);
         let mut pinged_at = None;
         let mut is_last_ping = false;
@@ -177,8 +178,9 @@ impl Messages {
                 }
             }
 
-            // A node whose machine has vanished cannot disconnect its subscribers. A gateway's
-            // subscribers stay connected during an outage, and wait.
+            // A subscriber must receive each message in time, or else be disconnected. There are two exceptions. A node
+            // that is paused or unreachable cannot disconnect its subscribers. And a gateway keeps its subscribers
+            // connected and waiting during an outage of the cluster.
             let now = elapsed();
             let due = now.saturating_sub(DELAY_MAX);
             let may_wait = is_gateway(node) && !must_hide(self.world, node, due..now);

@@ -1,7 +1,7 @@
 //! The clients of a run. Each workload has a file, and checks the guarantees that apply to it.
 //!
-//! Any workloads may run together. So each has its own keys and channels, whose names begin with a
-//! hash tag, and a check that another workload may cause to fail names its
+//! Any workloads may run together. Each workload therefore has its own keys and channels, whose names begin with a hash
+//! tag. If another workload can legitimately make a check fail, that check names the documented exception, an
 //! [`Excuse`](super::excuse::Excuse).
 
 mod backups;

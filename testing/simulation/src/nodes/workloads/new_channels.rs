@@ -1,6 +1,7 @@
 //! Subscribes to a channel that no client has used before, and at once publishes on it at a node.
 //!
-//! The nodes send a gateway only the messages that it has asked for, so this races the gateway's request.
+//! The nodes forward a channel's messages to a gateway only after the gateway has asked for that channel. This workload
+//! makes the `PUBLISH` race with the gateway's request.
 
 use std::thread;
 use std::time::Duration;

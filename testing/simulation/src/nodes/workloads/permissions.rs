@@ -1,9 +1,9 @@
-//! Revokes the restricted user's access to the cached keys and the pub/sub channels, and then
-//! grants it again, like an operator who corrects a wrong rule. The workloads that use those keys
-//! and channels check that they miss nothing.
+//! Revokes some permissions of the restricted ACL user and then grants them again, like an operator who corrects a
+//! wrong rule. The permissions cover the pub/sub channels and the keys that clients cache. The workloads that use those
+//! channels and keys check that they miss no message or invalidation.
 //!
-//! Each round also grants the user a new key, and tries to write it right after the revocation. A
-//! gateway has not learned of the revocation yet, so only a node can refuse the write.
+//! Each iteration also grants the user access to a new key, and tries to write that key right after the revocation. A
+//! gateway has not learned of the revocation by then, so the node behind it must refuse the write.
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ pub(super) fn run(world: &'static World) {
     };
 
     for number in (0..).take_while(|_| world.has_faults()) {
-        // A grant with an unknown outcome could take effect after the revocation.
+        // Use a new key in each iteration. If a grant has an unknown outcome, it could take effect after the
+        // revocation, and would then disturb later checks of the same key.
         let key = format!("lent.{number}");
         let is_lent = change(&format!("~{key}"));
         world.pause_during_faults(millis(500)..secs(4));
@@ -48,8 +49,8 @@ pub(super) fn run(world: &'static World) {
         }
         world.pause(millis(10)..secs(3));
 
-        // End the excuse only if both changes were acknowledged. Otherwise the user may still lack
-        // its permissions, or lose them later.
+        // Stop tolerating permission errors in other workloads only if both the revocation and the new grant were
+        // acknowledged. Otherwise the user may still lack its permissions, or may lose them later.
         if change(REVOCABLE_RULES) && is_revoked {
             lacks_permissions.end_in(USERS_AGE_MAX);
         }

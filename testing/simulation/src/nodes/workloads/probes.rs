@@ -1,8 +1,8 @@
 //! Probes that monitor the nodes and gateways.
 //!
-//! A probe watches each node's commit index, and checks that a stalled node does not advertise
-//! itself to clients. At gateways, the probe measures the pause that the failure of one node or
-//! link causes.
+//! At each node, a monitoring client (the *probe*) watches the commit index. If the index is stuck, the node must
+//! report that it is not ready, and must not direct clients to itself. At each gateway, the probe measures the pause
+//! that the failure of one node or link causes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -20,12 +20,13 @@ use crate::nodes::operator::Operator;
 use crate::nodes::plan::{is_gateway, is_restricted_gateway};
 use crate::nodes::world::{World, name_of};
 
-/// A node whose commit index has been stuck behind another node's for this long must have noticed,
-/// whether or not it hears from its leader.
+/// If a node's commit index has been stuck behind another node's for this long, the node must report that it is not
+/// ready. That applies even if it still hears from its leader.
 const STALL_MAX: Duration = secs(3);
 
-/// The longest pause at a gateway: 1 s to detect a silent node, 2 s for an election, and 1 s for the retries. Faults
-/// last for up to 9 s, so a gateway that merely waits for the node to return exceeds this.
+/// The longest pause that a gateway's clients may see. It allows 1 s to detect a silent node, 2 s for an election, and
+/// 1 s for the retries. Faults last for up to 9 s, so a gateway that merely waited for the node to return would exceed
+/// this limit.
 const PAUSE_MAX: Duration = secs(4);
 
 const PROBE_INTERVAL: Duration = millis(400);
@@ -51,8 +52,9 @@ pub(super) fn run(world: &'static World) {
     });
 }
 
-/// The gateway forwards `LASTSAVE` to one node, without a timeout and without hedging. So only its
-/// failure detector can end the wait for a node that hangs.
+/// Sends `LASTSAVE` to `gateway` repeatedly, and checks how long the replies take. The gateway forwards this command to
+/// a single node, with no timeout and no second attempt at another node. If that node hangs, only the gateway's failure
+/// detector can end the wait, so this measures the detector.
 fn measure_pauses(world: &'static World, gateway: Host) {
     let mut client = Client::new(world, gateway);
     while world.has_faults() {
@@ -88,7 +90,8 @@ fn probe(world: &'static World, node: Host, highest: &AtomicU64) {
         let index = status.commit_index;
         highest.fetch_max(index, Ordering::Relaxed);
 
-        // The stall continues only if the commit index is the same before and after the probes.
+        // Discard the recorded stall if the commit index has advanced meanwhile. The node's replies are checked only if
+        // it was stuck both before and after they were requested.
         stall = stall.filter(|stall| stall.index == index);
         if let Some(Stall { since, .. }) = stall.filter(|_| is_known)
             && !world.is_delayed(node, since..elapsed())

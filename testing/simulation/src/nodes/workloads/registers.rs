@@ -24,12 +24,12 @@ use crate::nodes::world::{Fault, World, name_of, time_to_beat};
 /// sends pipelines, which may span several groups.
 const CLIENTS_PER_NODE: usize = 4;
 
-/// The checker's time limit. It is in virtual time, which advances only a little each time the
-/// checker reads the clock.
+/// The time limit of the linearizability checker. It is so small because it is virtual time, which advances only 20 ns
+/// each time the checker reads the clock.
 const CHECK_TIME_MAX: Duration = millis(5);
 
-/// The groups must be unchanged for this long before and after a write, for the check to assume
-/// that the write saw the same groups.
+/// The check for cut links needs to know which node led a write's group. It relies on the reported leaders and slot
+/// owners only if they were unchanged for this long before and after the write.
 const STEADY_TIME: Duration = secs(3);
 
 struct Registers {
@@ -142,9 +142,9 @@ impl Registers {
         }
     }
 
-    /// Checks that a write has a known outcome if it did not depend on the only cut link. That is
-    /// the case if its node is at one end of the link, and its group's leader is not at the other
-    /// end.
+    /// Checks that a single cut link does not cause `UNKNOWNRESULT` for a write that does not need that link. The check
+    /// applies if the write was sent to a node at one end of the link, and the leader of the key's group is not the
+    /// node at the other end.
     fn check_independence(&self, write: &Write) {
         let around = write.time.start.saturating_sub(STEADY_TIME)..write.time.end + STEADY_TIME;
         let faults = self.world.faults_during(around.start..write.time.end);
@@ -167,8 +167,8 @@ impl Registers {
         }
     }
 
-    /// The id of the node that has led the group of `key` according to all reports during `time`,
-    /// if no slot has moved.
+    /// Returns the node that led the group of `key` throughout `time`. Returns `None` if there are too few reports from
+    /// that time, if they name different leaders, or if any slot has moved.
     fn steady_leader(&self, key: &str, time: Range<Duration>) -> Option<u64> {
         let slot = key_slot(key.as_bytes());
         let reports = self.reports.lock();

@@ -1,5 +1,6 @@
-//! Tests point-in-time recovery. Restores the [chain](super::chain) from the nodes' scheduled
-//! backups and their archive, which are in a directory or in a bucket.
+//! Tests point-in-time recovery. A client writes the [chain](super::chain), a sequence of keys in which each key is
+//! written only after the previous one was acknowledged. The workload then restores the chain from the nodes' scheduled
+//! backups and their log archive, which are in a directory or in an S3 bucket.
 
 use std::fs;
 use std::path::Path;
@@ -24,7 +25,8 @@ use crate::nodes::world::{World, client_addr, note, peer_addr};
 const RESTORES: usize = 2;
 const SCRATCH_MEMORY_BYTES: u64 = 64 << 20;
 
-/// The nodes write their archive once a second. After an outage of the bucket, a request may still take 20 s.
+/// How long to wait until the last write is archived. The nodes write to their archive once per second. If the bucket
+/// has had an outage, the workload also waits for `OUTAGE_AFTERMATH`, because a delayed request may take 20 s.
 const ARCHIVE_TIME: Duration = secs(2);
 const OUTAGE_AFTERMATH: Duration = secs(20);
 
@@ -40,11 +42,13 @@ pub(super) fn run(world: &'static World) {
     restore_moments(world, &chain);
 }
 
-/// A restore may fail, since faults can leave a gap in the archive.
+/// Restores the chain to several points in time, and checks which keys each restore contains. A restore is allowed to
+/// fail, because faults can leave a gap in the archive.
 fn restore_moments(world: &World, chain: &Chain) {
     let acknowledged = chain.acknowledged();
     for number in (0..RESTORES).filter(|_| acknowledged > 0) {
-        // A point-in-time restore is only as precise as the nodes' clocks agree.
+        // Restore to a chosen time only if the nodes' clocks have agreed throughout the run, because any clock error
+        // makes the restore imprecise. Otherwise restore only the latest state.
         let (link, until) = if world.have_clocks_agreed() {
             let link = 1 + world.below(acknowledged as u64) as usize;
             (link, Until::Time(moment_of(chain.time_of(link).end)))
@@ -63,7 +67,8 @@ fn restore_moments(world: &World, chain: &Chain) {
         let links = chain.links_in(&destination);
         fs::remove_dir_all(&destination).expect("the directory was just read");
 
-        // The link after the last acknowledged one may have an unknown outcome.
+        // A restore of the latest state may contain one more key than was acknowledged, because the last write may have
+        // had an unknown outcome.
         let last_allowed = if until == Until::Latest { link + 1 } else { link };
         let missing = (1..=link).find(|link| !links.contains(link));
         let surplus = links.last().filter(|&&last| last > last_allowed);

@@ -1,7 +1,8 @@
 //! Changes a setting back and forth, and checks that each change applies in every group once it is
 //! acknowledged.
 //!
-//! The setting is `maxmemory`, because every write reveals it. It is low only for moments.
+//! The setting is `maxmemory`, because any write shows whether a low limit is in force. The limit is low only briefly,
+//! because it also makes the writes of other workloads fail.
 
 use super::maxmemory::{Limit, NO_EVICTION};
 use crate::engine::invariant::Invariant;
@@ -22,7 +23,7 @@ pub(super) fn run(world: &'static World) {
 fn check(world: &World, clients: &mut Clients, is_limited: bool) {
     let key = format!("{}limited", world.pick(&TAGS));
     let client = clients.any();
-    // A group that has no data is not above any limit. So the first write may pass.
+    // Write twice. A group without any data is not above the limit, so it may accept the first write.
     let outcomes = [(); 2].map(|()| client.ask(&format!("APPEND {key} v")));
     let holds = if is_limited {
         !outcomes.iter().all(Outcome::is_done)

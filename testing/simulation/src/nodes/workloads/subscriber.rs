@@ -60,8 +60,9 @@ pub(super) fn listen(client: &mut Client, time: Duration) -> Heard {
     Heard::End
 }
 
-/// Disconnects the subscriber, and checks the reason. Redis refuses a subscriber only for a missing
-/// permission, so after any other error most client libraries never subscribe again.
+/// Disconnects a subscriber that has got the error in `outcome`, and checks that the error was legitimate. Redis
+/// refuses a subscription only for a missing permission. Most client libraries therefore do not expect other errors,
+/// and never subscribe again after one.
 fn end(client: &mut Client, outcome: &Outcome) {
     let is_expected = match outcome {
         Outcome::Refused(error) => {

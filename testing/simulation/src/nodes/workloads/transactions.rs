@@ -1,7 +1,7 @@
 //! Transfers amounts between two accounts at every node, with `MULTI` alone and with `WATCH`.
 //!
-//! The two balances always add up to 0. Each transfer also raises a version, so two transfers that commit the same
-//! version show an update that `WATCH` has missed.
+//! The two balances must always add up to 0. Each transfer also increments a version number. If two transfers commit
+//! the same version, `WATCH` has missed an update.
 
 use std::collections::BTreeSet;
 use std::thread;

@@ -75,7 +75,8 @@ pub(super) fn run(world: &'static World) {
 }
 
 fn grant_and_revoke(world: &'static World, admins: &mut Clients, user: &str) {
-    // A creation with an unknown outcome could take effect after the revocation.
+    // Continue only if the user's creation was acknowledged. A creation with an unknown outcome could take effect after
+    // the revocation, and grant the permissions again.
     let creation = format!("ACL SETUSER {user} on >{PASSWORD} ~* &* +@all");
     if !admins.any().ask(&creation).is_done() {
         return world.pause(millis(100)..millis(300));
@@ -148,8 +149,9 @@ fn try_to_write(world: &'static World, client: &mut Client, user: &str, revocati
             client.ask_words(&["EVAL", SCRIPT, "1", &key])
         };
 
-        // A login that a node granted from a stale ACL is revoked later. The client then acts as
-        // the default user.
+        // A node with a stale copy of the ACL may accept the old password, and undo that login later. The connection
+        // then acts as the default user, who may write. So a successful write is no violation unless the client may
+        // still be `user`.
         if outcome.is_done() && revocation.spares_connections() && !may_be_user(client, user) {
             return;
         }

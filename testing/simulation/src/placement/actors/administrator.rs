@@ -57,8 +57,8 @@ impl World {
         }
     }
 
-    /// Called when the migrator of `node` is about to report completion. Sometimes cancels the
-    /// change just before that.
+    /// Sometimes cancels a slot migration at the last possible moment. This is called when the migrator on `node`,
+    /// which drives the migration, is about to report its completion to the controller.
     pub(super) fn cancel_at_last_moment(&mut self, node: PeerId) {
         if !self.engine.healed && self.engine.random.permille(self.config.cancel_permille / 2) {
             self.change_groups_at(node, GroupChange::Cancel);
@@ -115,8 +115,8 @@ impl World {
         self.node_change(adds, old.filter(|_| removes))
     }
 
-    /// Chooses a change that removes a learner left over from an abandoned change, or else a broken
-    /// node.
+    /// Chooses a membership change that cleans up after the faults. It removes a learner that an abandoned change has
+    /// left behind or, if there is none, a broken node.
     fn choose_repair(&mut self) -> Option<Change> {
         if let Some(learner) = self.records.groups[&FIRST].members.learners().first() {
             return Some(Change::default().removing(*learner));
@@ -166,8 +166,9 @@ impl World {
         self.engine.count(counter);
     }
 
-    /// Takes the next step of `change` at the node `leader`, as that node's service for operators does.
-    /// Returns `None` if the change waits for the other groups.
+    /// Advances the membership change `change` by one step at the node `leader`, as a real node does for
+    /// `oarlock member`. The change is made in group 1, which holds the cluster's membership. Returns `None` while it
+    /// must wait for the other groups to move their replicas.
     fn pursue_node_change(
         &mut self,
         leader: PeerId,

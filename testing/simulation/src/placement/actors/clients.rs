@@ -26,8 +26,9 @@ impl World {
         self.begin_request(client, &(0..SLOTS));
     }
 
-    /// Called when a page of `slots` has been exported. Random timing would rarely put a write
-    /// between two pages, so dedicated clients start a request at this moment.
+    /// Called when a migration has copied one batch of keys (a *page*) out of `slots`. Makes the clients that are
+    /// reserved for this purpose send a request to those slots now. Random timing would rarely put a write between two
+    /// pages.
     pub(in crate::placement) fn write_during_copy(&mut self, slots: &Slots) {
         for client in STEADY_CLIENTS..CLIENTS {
             if self.clients[client].open.is_none() {
@@ -36,8 +37,8 @@ impl World {
         }
     }
 
-    /// Called when `slots` have arrived at `group`. Sends delayed duplicates of the last writes to
-    /// those slots.
+    /// Called when a migration has moved `slots` to `group`. Sends delayed duplicates of the last writes to those
+    /// slots, which the new owner must not execute again.
     pub(in crate::placement) fn repeat_last_writes(&mut self, slots: &Slots, group: GroupId) {
         let writes = self.oracle.writes.iter().rev().filter(|it| slots.contains(&it.slot));
         let request = |write: &Write| Request::Write(write.id, vec![write.op.clone()]);
@@ -91,7 +92,8 @@ impl World {
         }
     }
 
-    /// Sends the open request through any node, to a group that owns the key as far as that node knows.
+    /// Sends the client's unanswered request through a random node. That node forwards it to the group that owns the
+    /// key according to the node's own, possibly stale, slot map.
     fn send_attempt(&mut self, client: usize) {
         let voters = self.voters();
         let node = self.pick(&voters).expect("the first group has voters");

@@ -1,8 +1,8 @@
-//! The migrator, which moves slots and runs on the leader of the first group. The production
-//! migration code chooses its steps.
+//! Simulates the migrator, the thread that moves hash slots between groups. It runs on the leader of group 1, which
+//! holds the cluster's metadata. The production migration code chooses its steps.
 //!
-//! Like the real migrator, it checks whether it is out of date only after a step has failed. So a
-//! deposed migrator keeps running concurrently with its successor.
+//! Like the real migrator, it checks whether its work is still current only after a step has failed. So the migrator of
+//! a deposed leader keeps running concurrently with the migrator of the new leader.
 
 use std::sync::Arc;
 
@@ -131,7 +131,9 @@ impl World {
         }
     }
 
-    /// Once all migrations are done, discards what was withdrawn, or reports to the controller.
+    /// Does nothing until the migrator on `node` has finished all its migrations. If they were rolling back a cancelled
+    /// change, it then goes on to discard the data that was already copied. Otherwise it reports the result to the
+    /// controller.
     fn end_if_done(&mut self, node: PeerId) {
         let is_done = |it: &mut Migrator| it.migrations.iter().all(|(it, _)| it.call().is_none());
         if !self.migrator(node).is_some_and(is_done) {

@@ -1,5 +1,6 @@
-//! The supervisor of a node carries out the decisions of the production rules: it creates and
-//! deletes replicas, changes the groups that the node leads, and executes the planner's steps.
+//! Simulates the supervisor, the thread that manages a node's replicas. It creates and deletes local replicas, and
+//! changes the membership of the groups that the node leads. It also carries out the steps of the planner, which
+//! decides where replicas belong. Production code makes all of these decisions.
 
 use std::time::Duration;
 

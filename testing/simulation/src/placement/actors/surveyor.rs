@@ -1,5 +1,5 @@
-//! The surveyor of a node maintains its observed placement, by polling the other nodes over the
-//! network.
+//! Simulates the surveyor, the thread that polls the other nodes for the state of their replicas. The replies form the
+//! node's *observed placement*, its view of where the replicas and leaders currently are.
 
 use oarlock_raft::{Change, ChangeError, PeerId};
 use oarlock_shards::node::FIRST;
@@ -89,8 +89,8 @@ impl World {
     }
 
     fn report_of_replica(&mut self, run: Run) -> Option<ReplicaReport> {
-        // Skip the step on a follower. It would only reply that it is not the leader, and the step
-        // costs time.
+        // Ask only a leader whether it could start a membership change. A follower would just reply that it is not the
+        // leader, and the call would slow the simulation down.
         let idle_change = if self.replica(run)?.peer.is_leader() {
             self.step_peer(run, |peer, now| peer.pursue_change(&Change::default(), now))?
         } else {
