@@ -6,8 +6,8 @@ use bincode::config::standard;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// No value of the labs is larger. The limit keeps corrupt input from being decoded as a huge
-/// length.
+/// The size limit of an encoded value. No value in the labs is larger. The limit keeps corrupt
+/// input from being decoded as a huge length.
 const BYTES_MAX: usize = 1 << 30;
 
 /// Encodes `value`. A tuple encodes several values at once: `encode(&(term, voted_for, &log))`.

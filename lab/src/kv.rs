@@ -30,8 +30,8 @@ pub trait LabKvServer: Clone + Send + Sync + 'static {
 /// A client of the key-value service. It makes one call at a time, and each call retries until it
 /// has taken effect, exactly once.
 pub trait LabKvClerk: Send + 'static {
-    /// A clerk with an end to each server. The ends are in an order of the clerk's own, so a
-    /// server's number means nothing to the clerk.
+    /// Creates a clerk with an end to each server. The order of `servers` differs from clerk to
+    /// clerk, so a server's own number is not an index into `servers`.
     fn new(servers: Vec<End>) -> Self;
 
     /// The value of `key`; the empty string if the key does not exist.

@@ -113,8 +113,8 @@ macro_rules! stored_shard_tests {
 
 /// The tests of 4A to 4C of 2025, for types that implement [`LabRsm`](crate::LabRsm),
 /// [`LabKvServer`](crate::LabKvServer) and [`LabRsmClerk`](crate::LabRsmClerk):
-/// `rsm_tests!(Replica<_>, Server, Clerk);`. They are named 6A to 6C, because the shards of 2022
-/// are lab 4.
+/// `rsm_tests!(Replica<_>, Server, Clerk);`. The tests are named 6A to 6C here, because lab 4 is
+/// the sharding lab of the 2022 edition.
 #[macro_export]
 macro_rules! rsm_tests {
     ($replica:ty, $server:ty, $clerk:ty) => {
@@ -155,7 +155,8 @@ macro_rules! mapreduce_tests {
     };
 }
 
-/// The tests of lab 1. Each passes its [`Test`](crate::run::Test) to the function `$run`.
+/// Declares the tests of lab 1. Each test passes its [`Test`](crate::run::Test) to the function
+/// `$run`.
 #[macro_export]
 macro_rules! mapreduce_suite {
     ($run:ident) => {
@@ -175,8 +176,9 @@ macro_rules! mapreduce_suite {
     };
 }
 
-/// The tests of lab 2 of 2025, on any platform. Each passes its [`Test`](crate::run::Test) to the
-/// function `$run`. One of them measures the heap, so this also sets the program's allocator.
+/// Declares the tests of lab 2 of 2025, for any platform. Each test passes its
+/// [`Test`](crate::run::Test) to the function `$run`. One test measures the heap, so this macro
+/// also sets the program's global allocator.
 #[macro_export]
 macro_rules! versioned_suite {
     ($run:ident) => {
@@ -383,7 +385,8 @@ macro_rules! stored_shard_suites {
     };
 }
 
-/// The tests of the replicated state machine, named as those of lab `4` or of lab `6`.
+/// Declares the tests of the replicated state machine. The first argument, `4` or `6`, selects the
+/// lab number in the tests' names.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! rsm_suite {
@@ -401,7 +404,8 @@ macro_rules! rsm_suite {
     };
 }
 
-/// The tests of versioned puts on Raft, named as those of lab `4` or of lab `6`.
+/// Declares the tests of versioned puts on Raft. The first argument, `4` or `6`, selects the lab
+/// number in the tests' names.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! kvraft_suites {
@@ -438,7 +442,8 @@ macro_rules! kvraft_suites {
     };
 }
 
-/// A [`suite!`] with the names before `as` for lab `4`, and with those after it for lab `6`.
+/// Like [`suite!`], but the module and each test have two names, written `a as b`. If the first
+/// argument is `4`, the names before `as` are used. If it is `6`, the names after `as` are used.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! renamed_suite {
@@ -452,7 +457,8 @@ macro_rules! renamed_suite {
     };
 }
 
-/// A module with one `#[test]` for each function of the library's module of the same name.
+/// Declares a module with one `#[test]` for each listed function. The functions are taken from this
+/// library's module of the same name.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! suite {

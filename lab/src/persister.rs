@@ -47,7 +47,8 @@ impl Persister {
         self.0.lock().snapshot.len()
     }
 
-    /// A persister with the same content, which later saves to this one do not change.
+    /// Returns an independent persister with the same content. Later saves to `self` do not change
+    /// the copy.
     pub(crate) fn copy(&self) -> Self {
         Self(Arc::new(RawMutex::new(self.0.lock().clone())))
     }

@@ -19,8 +19,9 @@ pub trait LabRaft: Clone + Send + Sync + 'static {
     /// peer `i`.
     ///
     /// The peer sends committed entries on `apply`, in order. That channel has no buffer, and its
-    /// reader calls [`snapshot`](Self::snapshot), so do not send while you hold a lock. The service
-    /// reads the snapshot in `persister` by itself; the first command to send is the one after it.
+    /// reader calls [`snapshot`](Self::snapshot), so do not send while you hold a lock. After a
+    /// restart, the service loads the snapshot from `persister` by itself. So the first command to
+    /// send is the first one that the snapshot does not cover.
     fn make(peers: Vec<End>, me: usize, persister: Persister, apply: Sender<ApplyMsg>) -> Self;
 
     /// Adds a handler for each kind of call that the other peers make.
@@ -37,8 +38,9 @@ pub trait LabRaft: Clone + Send + Sync + 'static {
     /// that the peer can discard those entries.
     fn snapshot(&self, index: Index, snapshot: Vec<u8>);
 
-    /// Copies the peer's state for the checks of the paper's rules. It is called whenever all
-    /// threads wait, so it may take locks but must not wait for anything else.
+    /// Returns a copy of the peer's state, which the harness checks against the rules of the Raft
+    /// paper. The harness calls this whenever all threads are blocked. The method may take locks,
+    /// but must not wait for anything else.
     fn inspect(&self) -> Inspection;
 }
 
@@ -103,7 +105,8 @@ impl Inspection {
         }
     }
 
-    /// Whether the peer has this entry in its log, or has a snapshot beyond it.
+    /// Whether the peer's log has an entry with this index and term. An index below the snapshot's
+    /// last index always counts, because its term is no longer known.
     pub(crate) fn holds(&self, index: Index, term: Term) -> bool {
         index < self.snapshot_index || self.term_at(index) == Some(term)
     }

@@ -1,4 +1,5 @@
-//! The record of a run: its events in order, and its failure. A page is drawn from it.
+//! The record of a test run: its events in order, and its failure if it has one. The run's HTML
+//! page is generated from the record.
 //!
 //! Times are microseconds since the run began. A *party* is a server, numbered from 0, or a clerk,
 //! numbered from [`FIRST_CLERK`].
@@ -24,8 +25,9 @@ pub struct Record {
 }
 
 impl Record {
-    /// A line with the test, the seed and the failure, and then a line for each event. The seed is
-    /// a string, because many readers of JSON round large numbers.
+    /// Serializes the record as JSON lines. The first line has the test, the seed and the failure,
+    /// and each further line is one event. The seed is a string, because many JSON parsers round
+    /// large numbers.
     pub fn to_json_lines(&self) -> String {
         let seed = self.seed.to_string();
         let head = json!({ "test": self.test, "seed": seed, "failure": self.failure });
@@ -112,8 +114,9 @@ pub enum Kind {
     Apply { server: usize, index: u64, command: String },
     /// A snapshot of the log up to `index` arrives on a server's apply channel.
     ApplySnapshot { server: usize, index: u64 },
-    /// The result of a server's `inspect` has changed. `log` has the entries after the snapshot,
-    /// as pairs of a term and a number of entries.
+    /// The result of a server's `inspect` has changed. `log` describes the entries after the
+    /// snapshot, run-length encoded: each pair is a term and the number of consecutive entries with
+    /// that term.
     State {
         server: usize,
         term: u64,

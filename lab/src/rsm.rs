@@ -1,5 +1,7 @@
-//! What lab 4 of 2025 needs: a replicated state machine for any service, and a clerk of versioned
-//! puts on it. The service's server is a [`LabKvServer`](crate::LabKvServer).
+//! The traits that a student implements for lab 4 of the course's 2025 edition. One is a replicated
+//! state machine that works for any service. Another is the clerk of a key-value service with
+//! versioned puts, which is built on that state machine. That service's server is a
+//! [`LabKvServer`](crate::LabKvServer).
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -25,7 +27,8 @@ pub trait LabRsm<M: LabMachine>: Clone + Send + Sync + 'static {
     /// The Raft that the replica runs on.
     type Raft: LabRaft;
 
-    /// Starts replica `me` from its snapshot, or else from `first`. The other arguments are those of
+    /// Starts replica `me` from its persisted snapshot. If there is no snapshot, `first` is the
+    /// initial state. The other arguments are those of
     /// [`LabKvServer::start`](crate::LabKvServer::start).
     fn start(
         first: M,
@@ -51,7 +54,8 @@ pub trait LabRsm<M: LabMachine>: Clone + Send + Sync + 'static {
 /// A client of replicated servers. Its calls are those of
 /// [`LabVersionedClerk`](crate::LabVersionedClerk), and each retries until a leader has answered.
 pub trait LabRsmClerk: Send + 'static {
-    /// A clerk with an end to each server, in an order of the clerk's own.
+    /// Creates a clerk with an end to each server. The order of `servers` differs from clerk to
+    /// clerk.
     fn new(servers: Vec<End>) -> Self;
 
     /// The value and the version of `key`; `None` if the key does not exist.

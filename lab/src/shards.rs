@@ -89,7 +89,8 @@ pub trait LabControllerClerk: Send + 'static {
     fn query(&mut self, num: Option<u64>) -> Config;
 }
 
-/// What a server of a group knows of the rest of the service.
+/// The information that a group's server is given at its start about the rest of the sharded
+/// service.
 #[derive(Clone, Debug)]
 pub struct Membership {
     /// The server's own group.

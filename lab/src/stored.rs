@@ -1,5 +1,6 @@
-//! What the suites 5A to 5C of 2025 need: a controller that keeps its configuration in the server of
-//! lab 2, the *store*, and moves the shards itself; and a clerk of the groups.
+//! The traits that a student implements for labs 5A to 5C of the 2025 edition: a shard controller,
+//! and a clerk of the replica groups. The controller migrates the shards itself. It keeps the
+//! configuration in the key-value server of lab 2, which is called the *store* here.
 //!
 //! A group's server is a [`LabKvServer`](crate::LabKvServer). It knows no other group, and begins
 //! without shards.
@@ -8,8 +9,9 @@ use crate::net::{Directory, End};
 use crate::shards::Config;
 use crate::versioned::PutError;
 
-/// A controller. It is a client of the store and of the groups, and keeps nothing that must survive
-/// it. The tests make many, and cut some off in the middle of a call.
+/// A shard controller. It is a client of the store and of the groups. It must keep all durable
+/// state in the store, because the tests create many controllers, and disconnect some in the middle
+/// of a call.
 pub trait LabStoredController: Send + 'static {
     /// A controller with an end to the store. It makes no call yet.
     fn new(store: End, directory: Directory) -> Self
@@ -23,9 +25,11 @@ pub trait LabStoredController: Send + 'static {
     /// The current configuration: the last one whose moves are all done.
     fn query(&mut self) -> Config;
 
-    /// Moves the shards as `next` says, and then makes it the current configuration.
+    /// Migrates the shards to their owners in `next`, and then makes `next` the current
+    /// configuration.
     ///
-    /// Another controller may have begun a change with the same number. Then `next` is dropped.
+    /// If another controller has already begun a change with the same configuration number, `next`
+    /// is discarded.
     fn change_to(&mut self, next: Config);
 
     /// Finishes the change that another controller has begun, if there is one.

@@ -7,17 +7,17 @@ use crate::net::{End, Handlers};
 /// Why a put did not, or may not, take effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PutError {
-    /// The key does not exist, and the put named another version than 0.
+    /// The key does not exist, and the put expected a version other than 0.
     NoKey,
     /// The key has another version. The put has certainly not taken effect.
     Version,
-    /// The clerk repeated the put, and the repeat found another version. The first attempt may have
-    /// taken effect.
+    /// The clerk retried the put, and the server refused the retry because the key has a different
+    /// version. The first attempt may or may not have taken effect.
     Maybe,
 }
 
 /// A server that keeps a value and a version for each key. The value is a handle: its clones share
-/// one server. The server never crashes, and must keep nothing for a clerk.
+/// one server. The server never crashes, and must keep no per-clerk state.
 pub trait LabVersionedServer: Clone + Send + Sync + 'static {
     /// A server without keys.
     fn start() -> Self;
@@ -39,7 +39,7 @@ pub trait LabVersionedClerk: Send + 'static {
     fn put(&mut self, key: &str, value: &str, version: u64) -> Result<(), PutError>;
 }
 
-/// One contender for a lock whose state is kept on the server.
+/// One client of a distributed lock. The lock's state is stored on the key-value server.
 pub trait LabLock: Send + 'static {
     /// The clerk through which the lock reaches the server.
     type Clerk: LabVersionedClerk;

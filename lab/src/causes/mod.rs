@@ -18,7 +18,7 @@ struct Cause {
 }
 
 /// If the run has failed and a cause can be found, prepends it to the failure's message, and
-/// inserts a [`Kind::Cause`] event at the moment that shows it.
+/// inserts a [`Kind::Cause`] event into the record at the moment of the mistake.
 pub(crate) fn explain(record: &mut Record) {
     let Record { failure: Some(failure), events, .. } = record else { return };
     name_last_stall(events, failure);
@@ -46,8 +46,8 @@ pub(crate) fn explain(record: &mut Record) {
     events.insert(position + 1, Event { t: events[position].t, kind: Kind::Cause { text } });
 }
 
-/// Mentions a stall in the message of `failure`, if one of its servers resumed from a stall within
-/// the last second.
+/// Adds a note to the message of `failure` if one of the servers involved resumed from a stall
+/// within the last second. A stall is a pause that a test injects into one of the server's threads.
 fn name_last_stall(events: &[Event], failure: &mut Failure) {
     const RECENT_MICROS: u64 = 1_000_000;
 

@@ -9,10 +9,12 @@ use crate::raft::Inspection;
 use crate::record::{Event, Failure, Kind, Role};
 use crate::rules::messages::{leader_term, sent_without_leading};
 
-/// A follower that has not changed for this long after a heartbeat has ignored it.
+/// If a follower's state has not changed for this long after a heartbeat, the diagnosis concludes
+/// that the follower has ignored the heartbeat's commit index.
 const IGNORED_MICROS: u64 = 1_000_000;
 
-/// Detects a server that restarts with a log that begins after a snapshot which it has not saved.
+/// Detects a server that has discarded the beginning of its log without persisting the snapshot
+/// that replaces those entries. The mistake shows when the server restarts.
 pub(super) fn lost_snapshot(events: &[Event], failure: &Failure) -> Option<Cause> {
     events.iter().enumerate().find_map(|(start, event)| {
         let Kind::Restore { server, raft_state_bytes, snapshot_bytes } = event.kind else {
@@ -47,7 +49,8 @@ pub(super) fn lost_snapshot(events: &[Event], failure: &Failure) -> Option<Cause
 /// is never a candidate or the leader.
 pub(super) fn request_of_a_follower(events: &[Event]) -> Option<Cause> {
     let mut have_led = BTreeSet::new();
-    // The pairs of a server and a term in which it has campaigned or led.
+    // If the event shows a server as a candidate or as the leader, returns that server and its
+    // term.
     let own_term = |event: &Event| match event.kind {
         Kind::State { server, term, role, .. } if role != Role::Follower => Some((server, term)),
         _ => None,
@@ -97,7 +100,9 @@ pub(super) fn unchecked_heartbeat(events: &[Event], failure: &Failure) -> Option
             Kind::Reply { id, reply, .. } if reply["success"] == true && found.contains_key(id) => {
                 let (from, to, args) = heartbeats[id];
                 let check = |event| check_heartbeat(from, to, args, &state_in(event, to)?);
-                // The state may have changed while the handler waited for the lock.
+                // The receiver's state may have changed while the handler waited for the lock. So
+                // the mistake is reported only if it shows both in the state at delivery and in the
+                // state at the reply.
                 if let Some(mistake) = check(found[id]).and_then(|_| check(states[&to])) {
                     return Some(Cause { position, mistake });
                 }
@@ -111,7 +116,9 @@ pub(super) fn unchecked_heartbeat(events: &[Event], failure: &Failure) -> Option
     None
 }
 
-/// The violation, if `to` has accepted a heartbeat whose previous entry is missing from `state`.
+/// Returns a failure if server `to`, whose state is `state`, should have rejected the heartbeat
+/// `args`. That is the case if its log lacks the entry that the heartbeat names as the previous
+/// one.
 fn check_heartbeat(from: usize, to: usize, args: &Value, state: &Inspection) -> Option<Failure> {
     let (index, term) = previous_entry(args)?;
     if index == 0 || state.holds(index, term) {
@@ -127,8 +134,8 @@ fn check_heartbeat(from: usize, to: usize, args: &Value, state: &Inspection) -> 
     )
 }
 
-/// The violation, if a heartbeat should have advanced the commit index of `to`, but `to` stays in
-/// `state` throughout the `later` events.
+/// Returns a failure if the heartbeat `args` should have advanced the commit index of server `to`,
+/// but the server's `state` does not change in any of the `later` events.
 fn check_commit(to: usize, args: &Value, state: &Event, later: &[Event]) -> Option<Failure> {
     let index = args["leader_commit"].as_u64()?.min(previous_entry(args)?.0);
     let changes = |event: &Event| matches!(event.kind, Kind::State { server, .. } | Kind::Crash { server } if server == to);
@@ -143,7 +150,7 @@ fn check_commit(to: usize, args: &Value, state: &Event, later: &[Event]) -> Opti
     Some(Failure::rule_violation("Figure 2, AppendEntries, step 5", what, &[to]).at_index(index))
 }
 
-/// The index and the term of the entry that an `AppendEntries` follows.
+/// The `prevLogIndex` and the `prevLogTerm` of an `AppendEntries`.
 fn previous_entry(args: &Value) -> Option<(u64, u64)> {
     let field = |names: [&str; 2]| names.iter().find_map(|name| args[name].as_u64());
     field(["prev_log_index", "prev_index"]).zip(field(["prev_log_term", "prev_term"]))

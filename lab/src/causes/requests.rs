@@ -107,9 +107,9 @@ fn calls_of_clerks(events: &[Event]) -> Vec<Call<'_>> {
     calls.into_values().collect()
 }
 
-/// Whether the call at position `call` is the only attempt that can have put its request into a
-/// log. If an earlier attempt may also be in a log, a correct server can reply when it applies that
-/// attempt's entry, so the reply proves no mistake.
+/// Whether `calls[call]` is the only attempt that can have put its request into a log. If an
+/// earlier attempt may also be in a log, a correct server can reply when it applies that attempt's
+/// entry, so the reply proves no mistake.
 fn is_only_chance(calls: &[Call<'_>], call: usize) -> bool {
     let is_attempt = |other: &&Call<'_>| other.has_request_of(&calls[call]);
     let is_in_earlier_log = calls[..call].iter().filter(is_attempt).any(|it| it.has_met_leader);
@@ -138,8 +138,10 @@ fn is_taken_for_success(
         return false;
     }
 
-    // A clerk that calls another method next may be asking its controller for another group. A
-    // clerk that calls another server next was refused, and may have given its retry a new id.
+    // The reply counts as a success only if the clerk's next call has the same method and goes to
+    // the same server. If the method differs, the clerk may be asking its controller for another
+    // group. If the server differs, the clerk was refused, and this call may be a retry with a new
+    // id.
     let waited_micros = failure.t.saturating_sub(events[returned].t);
     match next_of(call) {
         Some(next) => next.method == method && next.server == calls[call].server,
@@ -147,14 +149,15 @@ fn is_taken_for_success(
     }
 }
 
-/// The cause, if the server has committed an entry of another term in place of the call's entry
-/// before its reply.
+/// Returns a cause if the server appended an entry for `call`, but committed an entry of another
+/// term at that index before it replied.
 fn replaced_entry(events: &[Event], call: &Call<'_>) -> Option<Cause> {
     let Call { clerk, server, .. } = *call;
     let delivered = call.delivered?;
     let (replied, _) = call.replied?;
 
-    // The request's entry is the first one appended after the request arrived, or a later one.
+    // If the request was appended, its entry is at or after the first index that was free when the
+    // request arrived.
     let before =
         last_state(&events[..delivered], server).filter(|state| state.role == Role::Leader)?;
     let index = before.last_index() + 1;
@@ -162,7 +165,8 @@ fn replaced_entry(events: &[Event], call: &Call<'_>) -> Option<Cause> {
     let term_at = |at: usize| state_in(&events[at], server)?.term_at(index);
     let appended = (delivered..replied).find(|&at| term_at(at) == Some(term))?;
 
-    // The state in which the handler has replied is recorded after the reply, at the same time.
+    // The server's state at the time of the reply is recorded after the reply event, with the same
+    // timestamp. So compare timestamps, and not positions in the record.
     let is_by_reply = |&at: &usize| events[at].t <= events[replied].t;
     let mut until_reply = (appended..events.len()).take_while(is_by_reply);
     let position = until_reply.find(|&at| {
@@ -204,7 +208,7 @@ mod tests {
         }
     }
 
-    /// The events of a call of clerk 0, with `meanwhile` in its handler.
+    /// The events of one call by clerk 0. The events `meanwhile` occur while the handler runs.
     fn call(id: u64, to: usize, request: &str, meanwhile: &[Kind], reply: &str) -> Vec<Kind> {
         let method = "Request".to_owned();
         let begin = [
@@ -218,9 +222,9 @@ mod tests {
         [&begin[..], meanwhile, &end].concat()
     }
 
-    /// Whether S0 is blamed for replying `Done` to the request `b` after the events `earlier`. At
-    /// the time of the reply another entry has replaced that of the request, and S0's commit index
-    /// is `commit_index`.
+    /// Whether the diagnosis blames server S0 in this scenario: after the events `earlier`, S0
+    /// replies `Done` to the request `b`, although another entry has replaced the request's entry.
+    /// At the time of the reply, S0's commit index is `commit_index`.
     fn is_blamed(earlier: &[Vec<Kind>], commit_index: u64) -> bool {
         let meanwhile = [
             state(0, Role::Leader, 0, &[(2, 1)]),

@@ -10,8 +10,9 @@ use crate::harness::NOT_RETURNED;
 use crate::record::{Event, Failure, Kind, Role};
 use crate::shards::{Config, GroupId, SHARDS};
 
-/// The position of the last event at which the test or a group made progress, and a line for each
-/// group. `None` unless the failure is a call that has not returned.
+/// Finds the last event that counts as progress: an action of the test, or a group fetching a newer
+/// configuration. Returns the event's position in `events`, and a report with a line for each
+/// group. Returns `None` unless the run failed because a call did not return.
 pub(super) fn last_progress(events: &[Event], failure: &Failure) -> Option<(usize, String)> {
     if !failure.message.contains(NOT_RETURNED) {
         return None;
@@ -66,14 +67,15 @@ pub(super) fn last_progress(events: &[Event], failure: &Failure) -> Option<(usiz
     Some((progress, lines.join("\n")))
 }
 
-/// The group and its servers in the harness's line `group 2 starts: S6 S7 S8`.
+/// Parses a trace line such as `group 2 starts: S6 S7 S8` into the group and its servers.
 fn started_group(line: &str) -> Option<(GroupId, Vec<usize>)> {
     let (group, names) = line.strip_prefix("group ")?.split_once(" starts: ")?;
     let servers = names.split(' ').filter_map(|name| name.strip_prefix('S')?.parse().ok());
     Some((group.parse().ok()?, servers.collect()))
 }
 
-/// The number and the owners of the first configuration in a message.
+/// Searches a message for a shard configuration, and returns the first one. Only the
+/// configuration's number and the owners of its shards are filled in.
 fn config_in(message: &Value) -> Option<Config> {
     match message {
         Value::Object(fields) if fields.contains_key("owners") => {
@@ -82,7 +84,8 @@ fn config_in(message: &Value) -> Option<Config> {
         }
         Value::Object(fields) => fields.values().find_map(config_in),
         Value::Array(items) => items.iter().find_map(config_in),
-        // Lab 5 stores `Config::to_text`, of which the record may have only the beginning.
+        // In lab 5 a configuration is a string, made by `Config::to_text`. The record truncates
+        // long strings, so parse only the part before the list of groups.
         Value::String(text) => {
             let (beginning, _) = text.split_once(",\"groups\"")?;
             config_in(&serde_json::from_str(&format!("{beginning}}}")).ok()?)

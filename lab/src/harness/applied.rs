@@ -1,9 +1,10 @@
-//! Checks every message on every apply channel as it arrives: each server gets every index once and
-//! in order, and no two servers get different commands at one index.
+//! Checks every message on every apply channel as it arrives: each server must get every index once
+//! and in order, and no two servers may get different commands at one index.
 //!
 //! The commands that a server applied before a crash stay on record, and the commands that it
-//! applies after the restart are compared with them. The first violation fails the run at once.
-//! Outside a run it is remembered, and fails the test when the test next asks for the commands.
+//! applies after the restart are compared with them. If the test runs on the `rt` runtime, the
+//! first violation fails it at once. Otherwise the violation is stored, and the test fails the next
+//! time that it asks for the applied commands.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ const SNAPSHOT_INTERVAL: u64 = 10;
 /// The part of the paper on snapshots.
 const SNAPSHOTS: &str = "section 7";
 
-/// The service on top of one Raft peer. The platform passes it the messages of the apply channel.
+/// The test's stand-in for the service that uses one Raft peer. The platform passes it each message
+/// of that peer's apply channel.
 pub struct Applier {
     pub(super) server: usize,
     pub(super) takes_snapshots: bool,
@@ -33,8 +35,8 @@ impl Applier {
         self.applied.restart(self.server, snapshot.filter(|_| self.takes_snapshots));
     }
 
-    /// Applies a command. Returns a snapshot if one is due, which Raft must be given before the
-    /// channel is read again.
+    /// Applies a command. Returns a snapshot if one is due. The caller must pass that snapshot to
+    /// Raft before it reads the apply channel again.
     #[must_use]
     pub fn command(&self, index: u64, command: &[u8]) -> Option<Vec<u8>> {
         self.applied.command(self.server, index, command);

@@ -1,5 +1,6 @@
-//! A clerk whose calls are counted and recorded, and the patterns of calls that the suites of 2025
-//! share.
+//! The client that the suites of the course's 2025 edition use. It wraps a clerk, and counts and
+//! records the clerk's calls. This file also has the sequences of calls that several of those
+//! suites make.
 
 use std::iter::Sum;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -97,7 +98,8 @@ impl<'a> Client<'a> {
         assert!(found == expected, "Get({key:?}) returned {found:?}, not {expected:?}");
     }
 
-    /// A put that no other put competes with, so it has taken effect even if its reply was lost.
+    /// Puts a key that no other client is writing. The result `Maybe` is accepted too: without a
+    /// competing put, this put has taken effect even if its reply was lost.
     #[track_caller]
     pub(crate) fn put_uncontended(&mut self, key: &str, value: &str, version: u64) {
         let result = self.put_versioned(key, value, version);
@@ -107,8 +109,8 @@ impl<'a> Client<'a> {
         );
     }
 
-    /// Puts at `version`, and then at each following version, until a put certainly takes effect.
-    /// Returns the key's new version.
+    /// Puts `key` at `version`. As long as the put is not certain to have taken effect, tries again
+    /// with the next higher version. Returns the key's new version.
     pub(crate) fn put_until_certain(&mut self, key: &str, value: &str, mut version: u64) -> u64 {
         while self.put_versioned(key, value, version).is_err() {
             version += 1;
@@ -116,9 +118,9 @@ impl<'a> Client<'a> {
         version + 1
     }
 
-    /// Competes with other clients until `done` is set. Each round puts a random one of `keys` at
-    /// the version that this client read last, and reads the key again. Each round begins with a
-    /// call of `pause`.
+    /// Competes with other clients for `keys` until `done` is set. In each round the client calls
+    /// `pause`, picks a random key, and puts it at the version that it last read. It then reads the
+    /// key to learn the current version.
     pub(crate) fn race(
         &mut self,
         keys: &[String],

@@ -1,4 +1,5 @@
-//! The servers of one group with versioned puts, and the history of its clients' calls.
+//! A test cluster of one Raft group whose service has versioned puts, which take effect only if
+//! they name the key's current version. The cluster also records the history of its clients' calls.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -28,8 +29,9 @@ pub struct VersionedGroup {
     pub start: Box<dyn Fn(&Origin<'_>, Option<u64>) -> Arc<dyn KvPeer> + Send + Sync>,
     /// Makes a clerk with these ends.
     pub make_clerk: Box<dyn Fn(&[EndId]) -> Box<dyn VersionedClerk> + Send + Sync>,
-    /// Whether a clerk may return `Maybe` for a put that it had to retry only because a follower
-    /// refused it. The course's clerk does so.
+    /// Whether a clerk may return `Maybe` (the put may or may not have taken effect) although no
+    /// message was lost. The course's clerk does that when it has retried a put because a follower
+    /// refused the first attempt.
     pub may_doubt_refusals: bool,
 }
 

@@ -55,7 +55,8 @@ pub struct KvSetup {
     pub servers: usize,
     /// Whether the network neither delays nor loses messages.
     pub reliable: bool,
-    /// The size of the Raft state, in bytes, at which servers take a snapshot; `None` forbids them.
+    /// The size of the Raft state, in bytes, at which servers take a snapshot; with `None` they
+    /// must take no snapshots.
     pub maxraftstate: Option<u64>,
 }
 
@@ -66,8 +67,8 @@ pub struct KvCluster {
     maxraftstate: Option<u64>,
     operations: AtomicU64,
     history: RawMutex<History>,
-    /// The note about a linearizability check that ran out of time. It is printed when the test has
-    /// passed.
+    /// The warning to print if a linearizability check ran out of time. It is printed when the test
+    /// has passed.
     undecided: RawMutex<Option<String>>,
     stores: Stores,
     part: RawMutex<Report>,
@@ -117,7 +118,8 @@ impl KvCluster {
         self.servers.start_with(i, |origin| (self.stores.start)(origin, self.maxraftstate));
     }
 
-    /// Two sides for a partition: a majority, and a minority with the leader.
+    /// Splits the servers into two sets for a partition, and returns the majority and the minority.
+    /// The current leader is in the minority.
     pub fn make_partition(&self) -> (Vec<usize>, Vec<usize>) {
         self.sides_around(self.leader().expect("a leader, since something was committed"))
     }
@@ -184,8 +186,8 @@ pub struct KvClient<'a> {
 }
 
 impl KvClient<'_> {
-    /// The clerk's ends, with which a test can [connect](KvCluster::connect_client)
-    /// the clerk during a call.
+    /// The ids of the clerk's ends. With them, a test can [connect](KvCluster::connect_client) the
+    /// clerk to other servers while one of its calls is in progress.
     pub fn ends(&self) -> Vec<EndId> {
         self.ends.clone()
     }

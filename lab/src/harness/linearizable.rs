@@ -14,7 +14,8 @@ use crate::rt::is_virtual;
 const SECONDS_VARIABLE: &str = "OARLOCK_CHECK_SECONDS";
 /// The default time limit, which is that of the labs.
 const SECONDS: f64 = 1.0;
-/// The default in virtual time, where the verdict should not depend on the machine's load.
+/// The default time limit of a check, in seconds, for a test in virtual time. It is generous, so
+/// that the result does not depend on the machine's load.
 const VIRTUAL_SECONDS: f64 = 30.0;
 /// If this variable is `1`, a check that runs out of time fails the test.
 const STRICT_VARIABLE: &str = "OARLOCK_CHECK_STRICT";
@@ -52,8 +53,8 @@ fn seconds() -> f64 {
     seconds.unwrap_or_else(|| panic!("{SECONDS_VARIABLE}={text}: not a number of seconds"))
 }
 
-/// The line about a check that ran out of time. Its form is fixed, so that such lines can be
-/// counted.
+/// Formats the warning about a check that ran out of time. The format must stay the same, so that
+/// tools can count these warnings.
 fn undecided_line(history: &History, undecided: &[Undecided], seconds: f64) -> String {
     let keys: Vec<String> = undecided.iter().map(ToString::to_string).collect();
     format!(

@@ -7,8 +7,8 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndId(pub usize);
 
-/// The identity and the connections of a peer that is being started. The platform provides its
-/// persisted state.
+/// The identity and the connections of a peer that is being started. The peer's persisted state is
+/// not included, because the platform provides it.
 pub struct Origin<'a> {
     /// The server's position in its cluster.
     pub me: usize,
@@ -20,10 +20,12 @@ pub struct Origin<'a> {
     pub ends: &'a [EndId],
 }
 
-/// Describes the state of the peer at a position of the cluster.
+/// A function that takes a server's index in the cluster, and describes the state of the peer that
+/// runs there.
 pub type Describe = Box<dyn Fn(usize) -> String + Send + Sync>;
 
-/// The network and the storage of one test. Servers are named by their numbers in the network.
+/// The network and the storage of one test. The methods identify a server by its number in the
+/// network, which is unique across all clusters of the test.
 pub trait Platform: Send + Sync + 'static {
     /// The seed of the test's random choices.
     fn seed(&self) -> u64;

@@ -1,4 +1,5 @@
-//! The checks that the Raft suites make on a cluster, with the labs' names and time limits.
+//! The checks that the Raft suites make on a cluster. They have the same names and time limits as
+//! those of the course's Go tester.
 
 use std::iter;
 use std::time::Duration;
@@ -136,8 +137,9 @@ impl RaftCluster {
         panic!("one({command:?}): no agreement in 10 s: {last_try}");
     }
 
-    /// Waits until `expected` servers have applied `index`, for about 30 s, and returns what they
-    /// applied. With a `start_term`, gives up with `None` once any server is beyond that term.
+    /// Waits for up to about 30 s until `expected` servers have applied the entry at `index`, and
+    /// returns its command. If `start_term` is given, returns `None` as soon as any server has a
+    /// higher term.
     #[track_caller]
     pub fn wait(&self, index: Index, expected: usize, start_term: Option<Term>) -> Option<Command> {
         for pause in wait_pauses() {

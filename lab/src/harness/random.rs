@@ -1,4 +1,4 @@
-//! The tests' own random draws, from the seed of the test.
+//! The random numbers and strings that the tests themselves use. They derive from the test's seed.
 
 use std::ops::RangeInclusive;
 

@@ -1,5 +1,6 @@
-//! Prints the report of a test: its name and seed when it begins, and the labs' line of figures
-//! when it has passed. That line ends with the processor time, where that is known.
+//! Prints the report of a test. When the test begins, it prints the name and the seed. When the
+//! test has passed, it prints a line of statistics in the course's format, followed by the
+//! processor time if that is known.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -46,8 +46,8 @@ pub trait RsmPeer: Peer {
     /// How far the replica has counted; `None` if it has crashed.
     fn count(&self) -> Option<u64>;
 
-    /// Whether a disconnected leader has stepped down, so that its pending calls of `submit` may
-    /// return `None`.
+    /// Whether a disconnected leader has stepped down. From then on, its pending calls of `submit`
+    /// are allowed to return `None`.
     fn may_give_up(&self) -> bool {
         false
     }
@@ -66,7 +66,7 @@ pub(crate) struct RsmCluster {
 
 impl RsmCluster {
     /// Starts and connects `n` servers on a reliable network. They take a snapshot when their Raft
-    /// state has more than `maxraftstate` bytes; `None` forbids it.
+    /// state has more than `maxraftstate` bytes; with `None` they must take no snapshots.
     pub(crate) fn new(rsms: Rsms, name: &'static str, n: usize, maxraftstate: Option<u64>) -> Self {
         let servers = Servers::new(Arc::clone(&rsms.platform), name, n, true);
         let cluster = Self {
@@ -111,8 +111,9 @@ impl RsmCluster {
         peer.submit(op)
     }
 
-    /// Submits `op` to one connected server after the other, the last leader first, until it is
-    /// answered or 10 s have passed. An operation with an unknown result is submitted again.
+    /// Submits `op` to each connected server in turn, starting with the last known leader, until a
+    /// server returns a result. Gives up after 10 s. If the outcome of an attempt is unknown, the
+    /// operation is submitted again.
     pub(crate) fn try_submit(&self, op: Op) -> Option<u64> {
         let began = Instant::now();
         while began.elapsed() < TRY_MAX {
@@ -151,7 +152,8 @@ impl RsmCluster {
         );
     }
 
-    /// Waits until at least `expected` servers have counted to `count`, for about 30 s.
+    /// Waits for up to about 30 s until the counter has reached `count` on at least `expected`
+    /// servers.
     #[track_caller]
     pub(crate) fn check_counter(&self, count: u64, expected: usize) {
         let counts = || -> Vec<Option<u64>> { (0..self.n).map(|i| self.count(i)).collect() };

@@ -18,7 +18,8 @@ use crate::record::Kind;
 use crate::rt::current::record;
 use crate::trace;
 
-/// A clerk may time out an attempt after this long, even if nothing has failed.
+/// The shortest time-out that a clerk is assumed to use for one attempt. A call that takes this
+/// long may have been retried, even if nothing has failed.
 const ATTEMPT_MIN: Duration = Duration::from_millis(500);
 
 /// The instance that runs at a server.
@@ -44,7 +45,8 @@ impl<P: Peer + ?Sized> Peer for Arc<P> {
 pub struct Servers<P: Peer + Clone> {
     /// The number of servers.
     pub n: usize,
-    /// The number of server 0 in the network. Server `i` has the number `first + i`.
+    /// The network numbers the servers of all clusters of a test. This is the number of this
+    /// cluster's server 0, so server `i` has the number `first + i`.
     first: usize,
     /// The source of the test's random choices.
     pub random: Random,
@@ -88,7 +90,8 @@ impl<P: Peer + Clone> Servers<P> {
         servers
     }
 
-    /// `n` servers of another cluster on the same network, where they are numbered from `first`.
+    /// Creates another cluster of `n` servers on the same network. Their numbers in the network
+    /// begin at `first`.
     #[must_use]
     pub fn beside(&self, first: usize, n: usize) -> Self {
         Self::on(Arc::clone(&self.platform), first, n)
@@ -113,7 +116,8 @@ impl<P: Peer + Clone> Servers<P> {
         self.first..self.first + self.n
     }
 
-    /// Prints that the test or the part `name` begins. Its figures are counted from `at_begin`.
+    /// Prints that the test, or the part of a test, called `name` begins. The statistics of the
+    /// returned report are relative to the counter values `at_begin`.
     pub fn report(&self, name: &str, at_begin: Counters) -> Report {
         Report::begin(Arc::clone(&self.platform), name, self.n, at_begin)
     }
@@ -202,8 +206,9 @@ impl<P: Peer + Clone> Servers<P> {
         (servers(majority).collect(), servers(minority).chain([leader]).collect())
     }
 
-    /// Enables or disables the end from each running server to each server, as `rule` says. The
-    /// end stays as it is where `rule` returns `None`.
+    /// Enables or disables the links between servers. Calls `rule(from, to)` for each running
+    /// server `from` and each server `to`: `Some(true)` enables the link, `Some(false)` disables
+    /// it, and `None` leaves it unchanged.
     pub fn relink(&self, rule: impl Fn(usize, usize) -> Option<bool>) {
         let mut has_changed = false;
         let mut reach = vec![Vec::new(); self.n];
@@ -236,9 +241,9 @@ impl<P: Peer + Clone> Servers<P> {
         self.is_fault_free.fetch_and(reliable, Ordering::SeqCst);
     }
 
-    /// Checks that a put of `key`, which returned `Maybe` after the time `took`, can have been
-    /// retried: either the test has injected a fault, or the put took long enough for an attempt to
-    /// time out.
+    /// Checks that a put of `key` had a reason to return `Maybe`. That result is legitimate only if
+    /// the clerk may have retried the put. So either the test must have injected a fault, or the
+    /// put's duration `took` must be long enough for an attempt to time out.
     #[track_caller]
     pub fn check_doubt(&self, key: &str, took: Duration) {
         assert!(

@@ -1,7 +1,8 @@
-//! A cluster of several groups, and of the *root*: the servers that keep the configurations.
+//! The test cluster of a sharded service. It consists of several replica groups, and of the *root*:
+//! the servers that store the shard configurations.
 //!
-//! The root's servers have the first numbers of the network. Those of the groups 1, 2 and so on
-//! follow, without a gap.
+//! All servers share one network, which numbers them consecutively: first the root's servers, then
+//! the servers of group 1, of group 2, and so on.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,7 +29,8 @@ const CALL_MAX: Duration = Duration::from_secs(45);
 /// The substring that identifies the failure message of such a call.
 pub(crate) const NOT_RETURNED: &str = "has not returned after";
 const WATCH_EVERY: Duration = Duration::from_secs(1);
-/// The time between two requests that are delivered again, so that they arrive in order.
+/// The pause between two captured requests when a test delivers them a second time. It makes them
+/// arrive in order.
 const REPEAT_GAP: Duration = Duration::from_millis(5);
 
 /// The servers of a group, or those of the root.
@@ -43,7 +45,8 @@ pub struct ShardCluster {
     calls: Arc<RawMutex<Calls>>,
     report: Report,
     groups: RawMutex<BTreeMap<GroupId, Arc<Group>>>,
-    /// The servers of the root. Their network and their random choices are those of the whole test.
+    /// The servers that store the shard configurations. The whole test uses their network and their
+    /// random number generator.
     pub root: Group,
 }
 
@@ -140,8 +143,8 @@ impl ShardCluster {
         FIRST_CLERK + self.clients.fetch_add(1, SeqCst)
     }
 
-    /// Makes the call that `what` describes, and fails the test if it takes too long. Also returns
-    /// the times at which the call began and returned.
+    /// Runs `call`, and fails the test if it takes too long. `what` describes the call in the
+    /// failure message. Returns the call's result, and the times at which it began and returned.
     pub(crate) fn call<T>(&self, what: String, call: impl FnOnce() -> T) -> (T, Range<Duration>) {
         let began = Instant::now();
         let id = {
@@ -155,9 +158,9 @@ impl ShardCluster {
         (result, began - self.began..self.began.elapsed())
     }
 
-    /// Appends `sentence` to any later failure message. It describes the situation that the test
-    /// has just set up, and the mistake that usually fails there. The run does not prove that this
-    /// mistake is the cause, so the message first states what was observed.
+    /// Sets a hint that is appended to any later failure message. `sentence` describes the
+    /// situation that the test has just set up, and the mistake that usually causes a failure in
+    /// it. The hint is only a guess, so the message first states what was observed.
     pub(crate) fn set_hint(&self, sentence: &str) {
         self.calls.lock().hint =
             format!("\nA hint from this step of the test, not a finding: {sentence}");
@@ -183,7 +186,9 @@ impl ShardCluster {
     /// Delivers duplicates of `requests`, one after the other.
     pub(crate) fn repeat(&self, requests: &[Overheard]) {
         trace!("TEST", "{} old requests arrive again", requests.len());
-        // A student's groups may transfer shards in a way that the scene does not capture.
+        // An empty list is an error only if the service is known to migrate shards by requests to
+        // its groups. A student's service may transfer shards in a way that the test does not
+        // capture.
         if requests.is_empty() && self.servers.sends_steps_to_groups() {
             self.fail("the scene captured no request that it could deliver again");
         }
@@ -194,9 +199,9 @@ impl ShardCluster {
     }
 }
 
-/// Fails the test as soon as a call has taken too long. On a platform that does not use the `rt`
-/// supervisor, this thread can only print its message, and the platform's own deadline fails the
-/// test.
+/// Watches the pending calls, and fails the test as soon as one has taken too long. If the test
+/// does not run on the `rt` runtime, this thread can only print its message. The test then fails
+/// later, at the platform's own time limit.
 fn watch(calls: &RawMutex<Calls>) {
     loop {
         sleep(WATCH_EVERY);

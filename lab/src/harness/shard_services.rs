@@ -43,13 +43,15 @@ impl StoredShards {
     }
 }
 
-// A test may pass either service to `catch_unwind`. A suite consumes it, so nothing sees it after a panic.
+// Lets a test pass `Shards` or `StoredShards` to `catch_unwind`. That is safe because a suite
+// consumes the value, so no code sees it after a panic.
 impl UnwindSafe for Shards {}
 impl RefUnwindSafe for Shards {}
 impl UnwindSafe for StoredShards {}
 impl RefUnwindSafe for StoredShards {}
 
-/// Starts the servers of the groups, and those of the *root*, which keep the configurations.
+/// Starts the servers of a sharded service: those of the replica groups, and those of the *root*,
+/// which stores the shard configurations.
 pub trait ShardServers: Send + Sync {
     /// The network and the storage.
     fn platform(&self) -> Arc<dyn Platform>;
@@ -69,8 +71,8 @@ pub trait ShardServers: Send + Sync {
     /// messages of Raft may be left out.
     fn overhear(&self, meanwhile: Box<dyn FnOnce() + '_>) -> Vec<Overheard>;
 
-    /// Whether every migration is known to send requests to its groups. If so, a scene fails when
-    /// it captures none.
+    /// Whether this service is known to send requests to the groups in every shard migration. If it
+    /// is, a test that wants to replay those requests fails when it has captured none.
     fn sends_steps_to_groups(&self) -> bool {
         false
     }
@@ -87,8 +89,8 @@ pub struct Overheard {
     pub deliver: Arc<dyn Fn(usize) + Send + Sync>,
 }
 
-/// Makes the clients of 4A and 4B. Each has the network number `from`, and contacts the servers
-/// `controllers`.
+/// Creates the clients for labs 4A and 4B. In each method, `from` is the new client's number in the
+/// network, and `controllers` are the numbers of the shard controller's servers.
 pub trait ShardClients: Send + Sync {
     /// A clerk of the controller.
     fn admin(&self, from: usize, controllers: Range<usize>) -> Box<dyn ShardAdmin>;
@@ -111,12 +113,16 @@ pub trait ShardAdmin: Send {
     /// The configuration `num`, or the newest.
     fn query(&mut self, num: Option<u64>) -> Config;
 
-    /// Waits until all shards have moved. The course's tests wait for a move by reading a key, which
-    /// does not work if the old group serves a shard while it moves. Only such a service waits here.
+    /// Waits until all shard migrations have finished. By default it does nothing.
+    ///
+    /// The course's tests wait for a migration by reading a key, and rely on the read to block.
+    /// That does not work for a service whose old group keeps serving a shard during its migration.
+    /// Only such a service needs to implement this method.
     fn await_moves(&mut self) {}
 }
 
-/// Makes the clients of 5A to 5C. Each has the network number `from`, and server 0 is the store.
+/// Creates the clients for labs 5A to 5C. In each method, `from` is the new client's number in the
+/// network. Server 0 is the key-value server that stores the configurations.
 pub trait StoredShardClients: Send + Sync {
     /// A controller.
     fn controller(&self, from: usize) -> Box<dyn ShardController>;
@@ -124,22 +130,24 @@ pub trait StoredShardClients: Send + Sync {
     /// A clerk of the groups.
     fn clerk(&self, from: usize) -> Box<dyn VersionedClerk>;
 
-    /// The configuration after `config` that has exactly `groups`, if the service divides the shards
-    /// itself. Otherwise the test divides them.
+    /// Returns the configuration that follows `config` and has exactly `groups`, if the service
+    /// assigns shards to groups itself. `None` means that the test must assign them.
     fn next_config(&self, _config: &Config, _groups: &Groups) -> Option<Config> {
         None
     }
 
-    /// How soon a change must end once the group that it waits for is back.
+    /// The time limit for a configuration change that was blocked by a crashed group. It counts
+    /// from the restart of that group.
     fn resume_time_max(&self) -> Duration;
 
-    /// How soon a get must return if its group is up, and the network is reliable. By default the
-    /// limit is that of every call.
+    /// The time limit for a get while the key's group is up and the network is reliable. The
+    /// default is the general time limit for calls.
     fn get_time_max(&self) -> Duration {
         Duration::MAX
     }
 
-    /// Whether a test must connect all controllers again, so that no thread outlives the test.
+    /// Whether the platform requires all threads to end with the test. If so, the test must
+    /// reconnect every controller that it has cut off, so that the controller's call can return.
     fn ends_all_threads(&self) -> bool {
         false
     }
@@ -153,21 +161,23 @@ pub trait ShardController: Send {
     /// The current configuration.
     fn query(&mut self) -> Config;
 
-    /// Moves the shards as `next` says, unless another change has its number.
+    /// Migrates the shards to the configuration `next`, unless another configuration change has
+    /// already taken the number of `next`.
     fn change_to(&mut self, next: Config) -> ChangeResult;
 
     /// Finishes the change that another controller has begun.
     fn recover(&mut self);
 
-    /// Waits until a controller has stored the change to configuration `num`, if the service can
-    /// tell that.
+    /// Waits until some controller has recorded in the store that the change to configuration `num`
+    /// has begun. Does nothing if the service has no way to observe that.
     fn await_change(&mut self, _num: u64) {}
 
     /// The switch with which a test cuts this controller off.
     fn switch(&self) -> Switch;
 }
 
-/// Cuts a client off from all servers if it is given `true`, and connects it again with `false`.
+/// A function that disconnects one client from all servers when called with `true`, and reconnects
+/// the client when called with `false`.
 pub type Switch = Box<dyn Fn(bool) + Send + Sync>;
 
 /// The result that a controller reports for its configuration change.

@@ -155,7 +155,8 @@ impl VersionedClient<'_> {
         result
     }
 
-    /// A put that no other put competes with, so it has taken effect even if its reply was lost.
+    /// Puts a key that no other client is writing. The result `Maybe` is accepted too: without a
+    /// competing put, this put has taken effect even if its reply was lost.
     #[track_caller]
     pub fn put_uncontended(&mut self, key: &str, value: &str, version: u64) {
         let result = self.put(key, value, version);

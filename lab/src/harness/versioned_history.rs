@@ -1,12 +1,13 @@
 //! Checks whether a history of versioned gets and puts is linearizable.
 //!
 //! The versions already give the order of the puts, so the check needs no search and cannot run out
-//! of time. The calls give a lower and an upper bound for the time at which each version was
-//! created. The history is linearizable if the versions can be given ascending creation times
-//! within those bounds.
+//! of time. The start and end times of the calls give a lower and an upper bound for the time at
+//! which each version was created. The history is linearizable if the versions can be given
+//! ascending creation times within those bounds.
 //!
-//! A refused put gives a bound only if its version is known to have existed before the call, as is
-//! the case for a version that a get has returned.
+//! A put that is refused at version `v` proves that version `v + 1` existed when the put returned.
+//! But it proves that only if `v` is known to have existed before the put began, for example
+//! because a get had returned `v`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,7 +24,8 @@ const VERSIONS_MAX: usize = 1 << 22;
 pub enum CallKind {
     /// A get that returned the call's value and version.
     Get,
-    /// A put of the call's value at the call's version, which took effect.
+    /// A put that took effect. The call's `version` is the version that the put expected, and its
+    /// `value` is the value that it wrote.
     Put,
     /// A put whose result is unknown.
     MaybePut,
@@ -59,8 +61,8 @@ impl fmt::Display for VersionedCall {
     }
 }
 
-/// `sentence`, followed by one line per call. Of a long list, only the first and the last calls are
-/// shown.
+/// Builds an error message: `sentence`, followed by one line per call. If there are many calls,
+/// only the first few and the last few are shown.
 fn with_calls<'a>(sentence: String, calls: impl IntoIterator<Item = &'a VersionedCall>) -> String {
     const AT_EACH_END: usize = 6;
 
@@ -73,7 +75,8 @@ fn with_calls<'a>(sentence: String, calls: impl IntoIterator<Item = &'a Versione
     sentence + "\n  " + &lines.join("\n  ")
 }
 
-/// The calls on each key, indexed by the version that they name.
+/// The recorded calls of each key, indexed by version. The version of a put is the one that it
+/// expected, and the version of a get is the one that it returned.
 #[derive(Default)]
 pub struct VersionedHistory(BTreeMap<String, Vec<Vec<VersionedCall>>>);
 
@@ -84,12 +87,13 @@ impl VersionedHistory {
         let version = call.version as usize;
         assert!(version < VERSIONS_MAX, "{key:?} has version {version}, but each put adds only 1");
 
-        // A put may have created the next version, so that one is checked too.
+        // A put at `version` may have created `version + 1`, so add an entry for that version too.
         by_version.resize_with(by_version.len().max(version + 2), Vec::new);
         by_version[version].push(call);
     }
 
-    /// An error names the first key whose history is not linearizable, and the reason.
+    /// Checks that the history is linearizable. The error names the first key whose history is not,
+    /// and gives the reason.
     pub fn check(&self) -> Result<(), String> {
         for (key, by_version) in &self.0 {
             check_key(by_version).map_err(|reason| format!("{key:?}: {reason}"))?;
@@ -129,8 +133,8 @@ fn check_key(by_version: &[Vec<VersionedCall>]) -> Result<(), String> {
             return Err(with_calls(format!("version {version} has two values"), [first, other]));
         }
 
-        // The version was created after a put with the right value began, and after the last get
-        // began that still found the previous version.
+        // Lower bound: the version was created after the first put with a matching value began. It
+        // was also created after the start of every get that still returned the previous version.
         let first_put_began = possible_creators
             .into_iter()
             .filter(|put| calls(version, Get).all(|get| get.value == put.value))
@@ -139,7 +143,9 @@ fn check_key(by_version: &[Vec<VersionedCall>]) -> Result<(), String> {
         earliest = earliest.max(first_put_began.unwrap_or(NEVER));
         earliest = calls(previous, Get).map(|get| get.called).fold(earliest, Duration::max);
 
-        // It was created before the first call returned that proves its existence.
+        // Upper bound: the version was created before any call returned that proves its existence.
+        // Such calls are the put that created it, a get that returned it, and a refused put at the
+        // previous version.
         let refused = calls(previous, RefusedPut).filter(|put| put.called > latest);
         let witnesses = refused.chain(calls(previous, Put)).chain(calls(version, Get));
         latest = witnesses.map(|call| call.returned).min().unwrap_or(NEVER);

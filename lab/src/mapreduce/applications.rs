@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use super::programs::LabApplication;
 
-/// The course's plug-ins, with their names, and one whose output is large.
+/// The applications by name: those of the course's plug-ins, and an additional one that produces a
+/// large output.
 pub(super) const APPLICATIONS: [LabApplication; 9] = [
     LabApplication { name: "wc", map: words, reduce: count },
     LabApplication { name: "indexer", map: index, reduce: list },
@@ -60,8 +61,8 @@ fn join(_: &str, mut values: Vec<String>) -> String {
     values.join(" ")
 }
 
-/// Counts the processes that are in the same phase now. Each process announces itself with a file
-/// that it keeps for a second.
+/// Counts the worker processes that are currently in `phase`, which is map or reduce. To be
+/// counted, each process creates a marker file and keeps it for a second.
 fn count_concurrent(phase: &str) -> usize {
     let prefix = format!("mr-worker-{phase}-");
     let own = format!("{prefix}{}", process::id());

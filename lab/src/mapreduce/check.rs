@@ -1,4 +1,5 @@
-//! One check: a folder with the input, a coordinator and workers as processes, and their output.
+//! Runs one test of lab 1, which the course calls a *check*. A check writes the input into a
+//! folder, starts a coordinator and workers as processes, and reads their output.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,8 +13,8 @@ use super::input;
 use super::process::{POLL_INTERVAL, Process};
 use super::programs::{LabApplication, Programs};
 
-/// The environment variable with the role of a process: `coordinator`, or the name of a worker's
-/// application.
+/// The environment variable that tells a child process what to run. Its value is `coordinator`, or,
+/// for a worker, the name of the application.
 const ROLE: &str = "OARLOCK_LAB_1_ROLE";
 const COORDINATOR: &str = "coordinator";
 
@@ -21,8 +22,8 @@ const COORDINATOR: &str = "coordinator";
 const REDUCES: usize = 10;
 /// The path at which the workers find the coordinator.
 const SOCKET: &str = "mr-socket";
-/// The files for the output of all processes, and for the first panic of any. They are in the
-/// parent of the folder in which the processes run.
+/// The names of two files: `LOG` collects the output of all processes, and `PANIC` holds the first
+/// panic of any process. Both are in the parent of the processes' working directory.
 const LOG: &str = "output";
 const PANIC: &str = "panic";
 /// How much of a line a message quotes.
@@ -31,7 +32,8 @@ const QUOTED_CHARACTERS_MAX: usize = 100;
 /// A check under way.
 pub(crate) struct Check {
     programs: Programs,
-    /// The folder in which the processes run. Its parent also belongs to the check.
+    /// The working directory of the processes. The check also owns the parent directory, where it
+    /// keeps their log and panic files.
     folder: PathBuf,
     files: Vec<String>,
     application: &'static LabApplication,
@@ -40,8 +42,9 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    /// Begins the check of `application`, with the time limit `limit`. In a process that the check
-    /// has started, this function runs the coordinator or the worker, and does not return.
+    /// Begins the check of `application`, with the time limit `limit`. The check's child processes
+    /// run the same test, and so call this function too. In a child process it runs the coordinator
+    /// or the worker, and does not return.
     pub(crate) fn begin(programs: Programs, application: &str, limit: Duration) -> Self {
         if let Ok(role) = env::var(ROLE) {
             run_role(programs, &role);
@@ -60,7 +63,8 @@ impl Check {
         Self { programs, folder, files, application, deadline }
     }
 
-    /// Starts this program again in `role`. `command` is the program, or ends with its name.
+    /// Starts the test executable as a child process with the given `role`. `command` either runs
+    /// that executable directly, or is a wrapper whose last argument is the executable.
     fn start(&self, role: &str, mut command: Command) -> Process {
         let log =
             || File::options().create(true).append(true).open(self.folder.with_file_name(LOG));

@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-/// Names and sizes, in bytes. Two names matter to the check of early exits.
+/// The names of the input files, and their sizes in bytes. The check for early exits depends on two
+/// of the names: its reduce function sleeps for keys that contain `sherlock` or `tom`.
 const TEXTS: [(&str, usize); 8] = [
     ("pg-earnest.txt", 139_000),
     ("pg-dorian.txt", 453_000),

@@ -1,5 +1,6 @@
-//! Lab 1. It runs in real time, and every coordinator and every worker is a process of its own: the
-//! test's program, started again with a role. So MapReduce uses the standard library, and not `rt`.
+//! Lab 1, MapReduce. Its tests run in real time. The coordinator and each worker are separate
+//! processes: a test starts its own executable again, and tells the child which role to play. So a
+//! student's MapReduce uses the standard library, and not `rt`.
 
 mod applications;
 mod check;

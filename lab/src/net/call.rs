@@ -30,8 +30,9 @@ pub struct End {
     id: usize,
 }
 
-/// What happens to a new call: either it is delivered to a server with the given faults, or it
-/// fails after the given delay for the given reason.
+/// The outcome of dispatching a new call. `Ok` has the request, the server that gets it, and the
+/// delays and losses to inject. `Err` means that the call fails, and has the delay until it fails
+/// and the reason.
 type Dispatch = Result<(Request, Arc<Server>, CallFaults), (Duration, Fate)>;
 
 /// The progress of a call.

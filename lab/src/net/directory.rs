@@ -1,4 +1,5 @@
-//! Turns the names of servers, which a configuration holds, into ends.
+//! Resolves the server names in a shard configuration to ends, through which those servers can be
+//! called.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,7 +30,8 @@ impl Directory {
         Self { network: Arc::clone(network), from, state: Arc::default() }
     }
 
-    /// The name of a server of the network. The page of a run shows the same name.
+    /// The name of the server that has this number in the network. The HTML page of a run shows the
+    /// same name.
     pub(crate) fn name_of(server: usize) -> String {
         format!("S{server}")
     }

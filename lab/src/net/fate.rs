@@ -6,18 +6,20 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-/// In virtual time every message takes this many microseconds. If it took none, clients that call
-/// without a pause would keep the clock from ever moving.
+/// The range of a message's latency in virtual time, in microseconds. Without any latency, clients
+/// that make calls without a pause would keep the virtual clock from ever advancing.
 pub(super) const LATENCY_MICROS: RangeInclusive<u64> = 100..=1000;
 /// On an unreliable network a request is delayed by up to this many milliseconds.
 const REQUEST_DELAY_MS_MAX: u64 = 26;
 /// On an unreliable network one request in this many is lost, and one reply in this many.
 const LOST_ONE_IN: u64 = 10;
-/// With long reordering, one reply in this many arrives at once. The others are late.
+/// When the network is set to reorder replies ("long reordering"), one reply in this many arrives
+/// without extra delay. The other replies are delayed.
 const PROMPT_ONE_IN: u64 = 3;
 /// A late reply is late by at least this many milliseconds.
 const LATE_MS_MIN: u64 = 200;
-/// A late reply is late by up to this many milliseconds more. Short times are more frequent.
+/// The maximum random delay that is added to `LATE_MS_MIN`, in milliseconds. Short delays are more
+/// frequent than long ones.
 const LATE_MS_EXTRA_MAX: u64 = 1999;
 /// A call that reaches no server fails after up to this many milliseconds.
 const UNREACHABLE_MS_MAX: u64 = 99;

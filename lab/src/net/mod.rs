@@ -1,5 +1,6 @@
-//! The network of the simulated platform: typed, blocking calls that are lost, delayed and
-//! reordered as in the labs, and that a scene can hold back.
+//! The network of the simulated platform. Calls are typed and blocking. As in the course's labs,
+//! messages can be lost, delayed and reordered. A test can also hold messages back, and release
+//! them later.
 //!
 //! Each call that reaches a server runs in its own thread. That thread waits for the request's
 //! delay, runs the handler as a thread of the server, waits for the reply's delay, and hands the

@@ -25,8 +25,8 @@ pub(crate) enum Leg {
     Reply,
 }
 
-/// One direction of the traffic between two parties: the caller, the server that it calls, and
-/// whether the messages are the requests or the replies.
+/// Identifies the messages in one direction between a caller and a server. The fields are the
+/// caller, the server, and whether the requests or the replies are meant.
 pub(crate) type Flow = (usize, usize, Leg);
 
 /// Given a caller and a server, returns whether calls between them fail even on an enabled end.
@@ -69,8 +69,8 @@ pub(super) struct Link {
 /// The network of one run.
 pub(crate) struct Network {
     pub(super) state: RawMutex<State>,
-    /// Holds no state. A monitor knows the run that created it, so this one detects a calling
-    /// thread that was not spawned by `rt`.
+    /// Exists only to detect calls from threads that `rt` has not spawned. A `Monitor` remembers
+    /// the run that created it, and fails that run if a foreign thread uses it.
     pub(super) run_guard: Monitor<()>,
 }
 
@@ -82,7 +82,8 @@ pub(super) struct State {
     pub(super) servers: BTreeMap<usize, Arc<Server>>,
     pub(super) calls: u64,
     pub(super) bytes: u64,
-    /// The last request from each party to each server, whether it arrived or not.
+    /// The last request that each caller has sent to each server, with its call id, whether it
+    /// arrived or not.
     pub(super) last_requests: BTreeMap<(usize, usize), (u64, Request)>,
     /// The requests captured so far, while [`Network::overhear`] runs.
     pub(super) overheard: Option<Vec<Request>>,
@@ -155,7 +156,7 @@ impl Network {
         self.state.lock().servers.get(&name).map(|server| Arc::clone(&server.process))
     }
 
-    /// The number of requests that the present incarnation of a server has got.
+    /// The number of requests that a server has received since it last started.
     pub(crate) fn requests_to(&self, name: usize) -> u64 {
         self.state.lock().servers.get(&name).map_or(0, |server| server.requests.load(SeqCst))
     }
@@ -216,7 +217,8 @@ impl Network {
         }
     }
 
-    /// If `flow` is being held, blocks the thread of call `id` until its message is released.
+    /// If the messages of `flow` are being held back, blocks the thread of call `id` until the test
+    /// releases its message.
     pub(super) fn pass(&self, flow: Flow, id: u64) {
         let mut state = self.state.lock();
         if !state.holding.contains(&flow) {

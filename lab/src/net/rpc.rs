@@ -39,7 +39,8 @@ type Handler = Box<dyn Fn(&[u8]) -> Message + Send + Sync>;
 pub struct Handlers(BTreeMap<&'static str, Handler>);
 
 impl Handlers {
-    /// Has `handler` answer the calls of the kind `A`: `handlers.add(self, Self::request_vote)`.
+    /// Registers `handler` for the calls whose arguments have the type `A`, for example
+    /// `handlers.add(self, Self::request_vote)`.
     ///
     /// Each request has a thread of its own, so a handler may wait.
     #[track_caller]

@@ -11,10 +11,12 @@ use std::collections::BTreeMap;
 
 use crate::record::{Event, Kind, Record};
 
-/// How many events of calls and of the student's trace a page holds. The oldest are left out.
+/// The maximum number of detail events on a page. Details are the events of RPCs, and the lines of
+/// the student's trace. If there are more, the oldest are left out.
 const DETAILS_MAX: usize = 100_000;
 
-/// For how long after the cause of a failure a page holds all events.
+/// If the cause of a failure is known, the page shows all events up to this long after that cause.
+/// Most later events are left out.
 const AFTERMATH_MICROS: u64 = 3_000_000;
 
 /// Forbids the page to load anything.
@@ -45,8 +47,8 @@ pub fn render(record: &Record) -> String {
     )
 }
 
-/// The record without the messages and the states that come long after the cause of its failure.
-/// The last state of each server stays.
+/// Returns a copy of the record without the messages and state changes that come more than
+/// `AFTERMATH_MICROS` after the cause of the failure. The last state of each server is kept.
 fn without_aftermath(record: &Record) -> Record {
     let mut record = record.clone();
     let cause = record.events.iter().find(|event| matches!(event.kind, Kind::Cause { .. }));
@@ -73,8 +75,9 @@ fn without_aftermath(record: &Record) -> Record {
     record
 }
 
-/// The record with only its last `details_max` details (the events of calls and of the student's
-/// trace), and a line that says where they begin. Roles, logs and faults stay for the whole run.
+/// Returns a copy of the record that keeps only the last `details_max` detail events, which are the
+/// events of RPCs and the lines of the student's trace. A line is inserted to mark where the
+/// details begin. Changes of roles and logs, and injected faults, are kept for the whole run.
 fn shortened(record: &Record, details_max: usize) -> Record {
     let details = record.events.iter().filter(|event| is_detail(event)).count();
     let mut to_drop = details.saturating_sub(details_max);

@@ -12,8 +12,9 @@ use super::task::Wait;
 use super::time::now;
 
 struct Queue<T> {
-    /// The values that were sent and not received, with their serial numbers. The senders of the
-    /// values that exceed the capacity are still blocked.
+    /// The values that have been sent but not yet received, each with its serial number. The queue
+    /// may be longer than the channel's capacity: a sender adds its value first, and then blocks
+    /// until the value is within the capacity or has been received.
     values: VecDeque<(u64, T)>,
     sent: u64,
     received: u64,

@@ -1,5 +1,5 @@
-//! The operations that a thread performs on its own run: it enters the runtime, blocks, fails the
-//! run, and records events.
+//! The calling thread's access to its *run*, which is one execution of a test. Through this module
+//! a thread enters the runtime, blocks, fails the run, and records events.
 //!
 //! A thread may also belong to no run. The runtime then works in real time, and detects no hangs or
 //! deadlocks.
@@ -40,7 +40,8 @@ impl Current {
         Self { task, world }
     }
 
-    /// The time since the run began, by the clock of the thread's process.
+    /// The time since the run began, by the clock of the thread's simulated process. A test can set
+    /// that clock ahead of the run's clock.
     pub(super) fn time(&self) -> Duration {
         self.run_time() + self.task.clock_lead()
     }
@@ -105,8 +106,9 @@ impl Current {
         self.unwind_if_stopped();
     }
 
-    /// Lets a scene stall the thread, if it is a server's and holds no lock. Returns whether it is
-    /// such a thread.
+    /// Gives the test a chance to stall the thread at this point, that is, to pause it for a long
+    /// time. Only a thread that belongs to a server and holds no lock can be stalled. Returns
+    /// whether the thread meets those conditions.
     fn pass_window(&self) -> bool {
         let mut state = self.task.state.lock();
         let Some(process) = state.process.clone().filter(|_| state.locks_held == 0) else {
@@ -126,7 +128,8 @@ impl Current {
     }
 
     /// Ends the thread's current *round* of work, because it is about to sleep or to wait for a
-    /// condition or a message. Stall windows are counted per round (see [`Window`]).
+    /// condition or a message. The points at which a test can stall the thread are counted from the
+    /// start of each round (see [`Window`]).
     #[track_caller]
     pub(super) fn end_round(&self) {
         let mut state = self.task.state.lock();
@@ -174,8 +177,8 @@ pub(crate) fn fail(failure: Failure) {
     }
 }
 
-/// Like [`fail`], but in virtual time the peers are inspected first. If one has broken a rule, that
-/// is the cause, and is reported in place of `symptom`.
+/// Like [`fail`], but in virtual time the peers are inspected first. If a peer has violated a rule
+/// of the Raft paper, that violation is reported in place of `symptom`, because it is the cause.
 pub(crate) fn fail_after_inspection(symptom: Failure) {
     match Current::get().world {
         Some(world) if world.has_turns() => _ = world.state.lock().symptom.get_or_insert(symptom),
@@ -221,8 +224,8 @@ pub(crate) fn say(line: &str) {
     }
 }
 
-/// Runs a long computation of the harness, which the watchdog must not mistake for an infinite
-/// loop.
+/// Runs `compute`, a long computation of the harness, with the watchdog suspended. The watchdog
+/// would otherwise report it as an infinite loop.
 pub(crate) fn unwatched<T>(compute: impl FnOnce() -> T) -> T {
     let Some(world) = Current::get().world else { return compute() };
     world.turn.store(0, SeqCst);
@@ -231,8 +234,8 @@ pub(crate) fn unwatched<T>(compute: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Runs `body`, and leaves all events out of the record meanwhile, so that they take no memory.
-/// Outside a run, the events are those of the `log` crate.
+/// Runs `body` without recording any events, so that they take no memory. If the thread belongs to
+/// no run, this suppresses the output of the `log` crate instead.
 pub(crate) fn unrecorded<T>(body: impl FnOnce() -> T) -> T {
     let Some(world) = Current::get().world else {
         let level = log::max_level();
@@ -262,8 +265,9 @@ pub(crate) fn set_inspector(inspector: impl Fn() + Send + Sync + 'static) {
 pub fn count_printed_line() {
     const LINES_MAX: u32 = 10_000;
     thread_local! {
-        /// The run's step count when this thread last printed, and the number of lines that it has
-        /// printed at that count.
+        /// Two counters that detect endless printing. The first is the number of runtime calls in
+        /// the run when this thread last printed. The second is the number of lines that the thread
+        /// has printed since that number last changed.
         static PRINTED: Cell<(u64, u32)> = const { Cell::new((0, 0)) };
     }
 

@@ -15,7 +15,8 @@ use crate::record::Failure;
 /// A value, and the threads that wait for it to change.
 pub(crate) struct Monitor<S> {
     inner: RawMutex<(S, Vec<Current>)>,
-    /// The run in virtual time that made the monitor. Only its threads may use the monitor.
+    /// The virtual-time run that created this monitor, if any. Only the threads of that run may use
+    /// the monitor.
     world: Weak<World>,
 }
 
@@ -121,8 +122,9 @@ impl<S> Monitor<S> {
     }
 }
 
-/// Unwinds out of an `inspect` that would block. It is normal for a waiting thread to hold a lock
-/// that `inspect` needs, so that only skips the inspection. Any other wait fails the run.
+/// Called when a peer's `inspect` is about to block, and unwinds out of it. If `inspect` needs a
+/// lock, the inspection is merely skipped, because it is normal for a blocked thread to hold that
+/// lock. If `inspect` waits for anything else, the run fails.
 fn give_up_inspection(current: &Current, wait: Wait) -> ! {
     if wait.holder.is_none() {
         current.fail(format!(

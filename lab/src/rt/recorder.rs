@@ -1,5 +1,5 @@
-//! Collects the events of a run. Messages stay encoded until a record is asked for, because most
-//! runs pass and need none.
+//! Collects the events of a run. RPC messages are stored in encoded form, and are decoded only when
+//! a `Record` is built. Most runs pass, and never need a `Record`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,8 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// Adds an event. `message` will be the `args` of a call, or the `reply` of a reply.
+    /// Adds an event. For a call or a reply, `message` is the encoded payload, which is later
+    /// decoded into the event's field `args` or `reply`.
     pub(super) fn push(&mut self, time: Duration, kind: Kind, message: Option<&Message>) {
         if self.is_paused {
             return;

@@ -6,21 +6,24 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Before one in this many lock acquisitions, the thread yields to the other ready threads.
+/// The chance, as 1 in this number, that a thread yields to the other ready threads before it
+/// acquires a lock.
 const YIELD_ONE_IN: u64 = 4;
-/// Before one in this many lock acquisitions, a server's thread pauses. Computing takes no virtual
-/// time, so without these pauses no message would ever arrive between two critical sections of a
-/// thread.
+/// The chance, as 1 in this number, that a server's thread sleeps briefly before it acquires a
+/// lock. Computation takes no virtual time. So without these pauses, no message could ever arrive
+/// between two critical sections of a thread.
 const PAUSE_ONE_IN: u64 = 64;
 const PAUSE_MICROS_MAX: u64 = 1000;
-/// After this many steps without a time-out, threads no longer pause. Pauses advance the clock, so
-/// they would otherwise hide a busy loop.
+/// The scheduler stops injecting pauses once the threads have made this many runtime calls without
+/// any timer expiring. Pauses advance the clock, so they would otherwise hide a busy loop.
 const STEPS_WITH_PAUSES: u64 = 1000;
-/// After this many steps without a time-out, the threads are in a busy loop.
+/// If the threads make this many runtime calls without any timer expiring, the run fails as a busy
+/// loop.
 const STEPS_MAX: u64 = 200_000;
 
-/// The early fingerprint covers this many turns. So few are cheap enough to repeat in every test,
-/// as a check that the run is deterministic.
+/// The number of turns that the *early fingerprint* covers. That fingerprint is a hash of a run's
+/// first scheduling decisions. Repeating so few turns is cheap, so every test repeats them and
+/// compares the hashes, to check that the run is deterministic.
 const BEGINNING_TURNS: u64 = 4000;
 
 /// A deadline, and a serial number that orders equal deadlines.
@@ -45,8 +48,9 @@ pub(super) struct Scheduler {
     turns: u64,
     ready: Vec<u64>,
     waiting: BTreeMap<u64, Option<TimerKey>>,
-    /// For each deadline: the waiting thread, and whether it is the end of an injected pause rather
-    /// than a time-out.
+    /// The pending timers, by deadline. Each has the id of the waiting thread, and a flag that is
+    /// `true` for a pause that the scheduler has injected, and `false` for the thread's own
+    /// time-out.
     timers: BTreeMap<TimerKey, (u64, bool)>,
     timers_made: u64,
     steps_since_timeout: u64,

@@ -1,10 +1,11 @@
-//! Stalls the threads of a server for as long as an election takes, if a scene asks for that.
+//! Stalls the threads of a server, that is, pauses them for as long as an election takes. Only the
+//! scenes, our additional tests in `crate::scenes`, ask for stalls.
 //!
-//! A thread stalls only in a *window*: it holds no lock, and is about to take one or to send on a
-//! channel. Other threads may change anything meanwhile, even without a stall, so a stall only
-//! slows a correct server down.
+//! A thread stalls only in a *window*: a point at which it holds no lock, and is about to take one
+//! or to send on a channel. Correct code must already expect other threads to change anything at
+//! such a point. So a stall can only slow a correct server down.
 //!
-//! The course's tests have no stalls, because their time limits assume that threads run.
+//! The course's tests have no stalls, because their time limits assume that threads keep running.
 
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -20,7 +21,7 @@ use crate::trace;
 const STALL_MAX: Duration = Duration::from_secs(5);
 /// With random stalls, a thread stalls in one window of this many.
 const RANDOM_ONE_IN: u64 = 16;
-/// A random stall lasts a power of two of milliseconds, up to this exponent.
+/// A random stall lasts 2 to the power of `n` milliseconds, where `n` is at most this.
 const RANDOM_EXPONENT_MAX: u64 = 10;
 
 /// Which threads stall from now on.
@@ -28,8 +29,8 @@ const RANDOM_EXPONENT_MAX: u64 = 10;
 pub(crate) enum StallTarget {
     #[default]
     None,
-    /// The first thread that reaches a window outside this set stalls, and the target becomes
-    /// [`StallTarget::At`] that window.
+    /// Stalls the first thread that reaches a window which is not in this set. The target then
+    /// changes to [`StallTarget::At`] with that window.
     AnyExcept(BTreeSet<Window>),
     /// Each thread that reaches this window stalls until it is released.
     At(Window),
@@ -59,15 +60,16 @@ impl Stalls {
         self.0.peek(|state| state.target = target);
     }
 
-    /// The window at which threads stall, once a thread has reached a new one.
+    /// The window at which threads are being stalled. With `StallTarget::AnyExcept`, this is `None`
+    /// until a thread has reached a window outside the excluded set.
     pub(crate) fn chosen(&self) -> Option<Window> {
         self.0.peek(
             |state| if let StallTarget::At(window) = state.target { Some(window) } else { None },
         )
     }
 
-    /// Whether a stall has timed out instead of being released. Messages may have queued up for
-    /// that thread.
+    /// Whether a stall in `process` has ended by timing out, and not because the test released it.
+    /// Messages may have queued up for the stalled thread.
     pub(crate) fn has_timed_out(process: &Process) -> bool {
         process.window_hook.get().is_some() && Self::of(process).0.peek(|state| state.has_timed_out)
     }

@@ -14,7 +14,8 @@ use super::watchdog::{self, Escape, POLL_INTERVAL, Watchdog};
 use super::world::{IS_INSPECTING, Settings, TEST_MAX, World};
 use crate::record::Failure;
 
-/// How long the threads of a run get to unwind. Those that take longer are left behind.
+/// How long the supervisor waits for the threads of a finished run to unwind. It abandons the
+/// threads that take longer.
 const UNWIND_MAX: Duration = Duration::from_secs(1);
 
 /// The result of a run.
@@ -34,8 +35,9 @@ pub(crate) fn supervise(settings: Settings, test: impl FnOnce() + Send + 'static
     let world = World::new(settings);
     let ender = Arc::clone(&world);
     let body = move || {
-        // A panic has already failed the run, in the panic hook. The test's thread unwinds without
-        // a panic only if it joins a thread of a crashed server.
+        // If the test panics, the panic hook has already failed the run, and the failure below is
+        // ignored. The only other reason for this thread to unwind is that it has joined a thread
+        // of a crashed server.
         let unwound = panic::catch_unwind(AssertUnwindSafe(test)).err();
         ender.end(unwound.map(|_| Failure::new("the test joined a thread of a crashed server")));
     };
@@ -69,7 +71,8 @@ pub(crate) fn supervise(settings: Settings, test: impl FnOnce() + Send + 'static
     }
 }
 
-/// Waits until the run is over. Returns whether it ended because a thread escaped the scheduler.
+/// Waits until the run is over. Returns `true` if the run ended because a thread blocked or looped
+/// outside the scheduler's control.
 fn watch(world: &Arc<World>) -> bool {
     let mut watchdog = Watchdog::default();
     loop {
@@ -128,8 +131,8 @@ fn install_panic_hook() {
             if current.world.is_none() {
                 return usual(panic);
             }
-            // Ignore panics in a crashed server: its threads unwind one by one, so one may find
-            // that another has dropped its end of a channel.
+            // Ignore panics in a crashed server. Its threads unwind one by one, so a thread may
+            // panic because another thread has already dropped the other side of a channel.
             let is_crashed = current.task.process().is_some_and(|process| process.is_crashed());
             if !is_crashed || IS_INSPECTING.get() {
                 current.fail(describe(&current, panic));

@@ -31,8 +31,9 @@ pub(crate) struct Window {
     pub(super) at: Line,
     /// The line at which the thread last waited for work.
     pub(super) round_began_at: Line,
-    /// How often the thread has passed this line since then, up to [`Self::PASSED_MAX`]. This
-    /// distinguishes two critical sections that take the lock through the same helper function.
+    /// How often the thread has passed the line `at` since it last waited for work, up to
+    /// [`Self::PASSED_MAX`]. The count distinguishes two critical sections that take the lock
+    /// through the same helper function.
     pub(super) passed: u8,
 }
 
@@ -122,7 +123,8 @@ pub(super) struct TaskState {
     pub(super) round_began_at: Line,
     /// [`Window::passed`] for each line.
     pub(super) windows_passed: BTreeMap<Line, u8>,
-    /// The thread must finish its wait even if its server has crashed or its run is over.
+    /// While this is set, the thread does not unwind when its server crashes or its run ends. It
+    /// must first finish its current wait.
     pub(super) is_shielded: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Tests of the runtime: that a seed repeats, and that each kind of failure names its lines.
+//! Tests of the runtime: the same seed reproduces the same run, and each kind of failure reports
+//! the source lines involved.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

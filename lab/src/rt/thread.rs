@@ -1,4 +1,5 @@
-//! Spawns and joins threads, and lets them enter and crash a server's process.
+//! Spawns and joins threads. Also runs code as part of a server's simulated process, and crashes
+//! such a process.
 
 use std::panic::{self, AssertUnwindSafe, Location};
 use std::sync::Arc;
@@ -33,8 +34,8 @@ impl<T> JoinHandle<T> {
     }
 }
 
-/// The handle of a thread that will run `body`, and the code of that thread. The code returns
-/// whether `body` has returned.
+/// Wraps `body` for a new thread. Returns the join handle, and the closure that the thread must
+/// run. The closure returns `true` if `body` returned normally, and `false` if it unwound.
 fn prepare<T>(body: impl FnOnce() -> T) -> (JoinHandle<T>, impl FnOnce() -> bool) {
     let outcome: Outcome<T> = Arc::new(Monitor::new(None));
     let handle = JoinHandle(Arc::clone(&outcome));
@@ -63,8 +64,9 @@ pub fn spawn<T: Send + 'static>(body: impl FnOnce() -> T + Send + 'static) -> Jo
     handle
 }
 
-/// Takes boxed code, so that the standard library's large `spawn` is compiled once, and not again
-/// for each closure of the suites and of a student's crate.
+/// Starts a thread that runs `code`. The closure is boxed so that the standard library's large
+/// generic `spawn` is compiled only once, and not for each closure in the suites and in a student's
+/// crate.
 fn start(current: &Current, at: Line, code: Box<dyn FnOnce() + Send>) {
     match &current.world {
         Some(world) => _ = world.add_task(at, current.task.process(), Duration::ZERO, Some(code)),
@@ -149,7 +151,8 @@ pub fn scope<'env, T>(body: impl for<'scope> FnOnce(&Scope<'scope, 'env>) -> T) 
         let result = panic::catch_unwind(AssertUnwindSafe(|| body(&scope)));
 
         // Wait for the children here, through the runtime. The standard library's scope would block
-        // this thread without passing on the turn, so the children could never finish.
+        // this thread without letting the scheduler run another one, so the children could never
+        // finish.
         current.task.state.lock().is_shielded = true;
         let has_unwound =
             children.wait(wait, |children| (children.running == 0).then_some(children.has_unwound));
@@ -162,7 +165,8 @@ pub fn scope<'env, T>(body: impl for<'scope> FnOnce(&Scope<'scope, 'env>) -> T) 
     value
 }
 
-/// Runs `body` as a thread of `process`. Returns `None` if the process crashes first.
+/// Runs `body` on the calling thread, which belongs to the server's `process` for that time.
+/// Returns `None` if the process crashes before `body` returns.
 pub(crate) fn enter<T>(process: &Arc<Process>, body: impl FnOnce() -> T) -> Option<T> {
     let current = Current::get();
     let outer = current.task.state.lock().process.replace(Arc::clone(process));

@@ -89,7 +89,8 @@ pub fn sleep(duration: Duration) {
 /// A random number of `range`, from the run's seed: `random(300..600)`, or `random(..)` for an id.
 #[track_caller]
 pub fn random(range: impl RangeBounds<u64>) -> u64 {
-    // Drawing from an empty range panics, so draw only a seed while the lock is held.
+    // Draw only a seed while the lock is held, and draw from `range` afterwards. An empty `range`
+    // causes a panic, which must not happen under the lock.
     let seed = match Current::get().world {
         Some(world) => world.state.lock().scheduler.random.u64(..),
         None => fastrand::u64(..),

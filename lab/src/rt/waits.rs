@@ -12,8 +12,9 @@ const LONG: Duration = Duration::from_millis(100);
 /// The threads of a run, by id.
 pub(super) type Tasks = BTreeMap<u64, Arc<Task>>;
 
-/// For each lock that threads have waited for a long time: the line that took it, what the holder
-/// does meanwhile, and the lines that await it. Empty if there is no such lock.
+/// Describes each lock that threads have long been waiting for. The text gives the source line that
+/// took the lock, what the holder is doing, and the lines that wait for the lock. It is empty if
+/// there is no such lock.
 pub(super) fn describe_lock_waits(tasks: &Tasks, now: Duration) -> String {
     let mut awaited: BTreeMap<(u64, String), BTreeSet<String>> = BTreeMap::new();
     for task in tasks.values() {
@@ -34,7 +35,8 @@ pub(super) fn describe_lock_waits(tasks: &Tasks, now: Duration) -> String {
     list("Threads wait for locks:", awaited.into_iter().filter_map(describe))
 }
 
-/// Names the line of a lock that is held during a call, if threads have long waited for such a lock.
+/// Looks for a lock that a thread holds during an RPC, while other threads have long been waiting
+/// for it. Returns a message with the source line that took the lock.
 pub(super) fn lock_held_in_call(tasks: &Tasks, now: Duration) -> Option<String> {
     let wait_of = |task: &Arc<Task>| task.state.lock().wait;
     let long_waits = tasks.values().filter_map(wait_of).filter(|(_, since)| now >= *since + LONG);
@@ -57,7 +59,7 @@ fn activity(task: &Task) -> String {
     }
 }
 
-/// The items under a heading. Equal items are listed once, with their number.
+/// Formats `items` as a list under `heading`. Equal items are listed once, with their count.
 fn list(heading: &str, items: impl Iterator<Item = String>) -> String {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for item in items {

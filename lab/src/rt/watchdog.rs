@@ -11,8 +11,9 @@ use std::time::Duration;
 
 /// The interval at which the watchdog polls the running thread.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A thread has escaped once the polls that found it asleep outnumber those that found it awake by
-/// this many.
+/// The watchdog counts the polls that find the running thread asleep in the kernel, minus the polls
+/// that find it awake. When that count reaches this limit, the thread is considered blocked outside
+/// the scheduler.
 const ASLEEP_LOOKS_MAX: u32 = 20;
 /// A thread is in an endless loop once it has computed for this many hundredths of a second
 /// without a call of the runtime.
@@ -22,7 +23,8 @@ const BLIND_LOOKS_MAX: u32 = 100;
 
 /// The id of a thread if the operating system does not report one.
 const UNKNOWN: u64 = u64::MAX;
-/// The positions of user time and system time in a `stat` file, counted from the state.
+/// The positions of user time and system time among the fields of a thread's `stat` file in
+/// `/proc`, counted from the field with the thread's state.
 const TIME_FIELDS: [usize; 2] = [11, 12];
 
 /// How a thread has escaped.
@@ -41,8 +43,8 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Polls the thread that has the turn. `turn` returns that thread's id, and `steps` is the
-    /// number of calls into the runtime so far.
+    /// Checks once whether the thread that the scheduler is currently running has escaped. `turn`
+    /// returns that thread's id, and `steps` is the number of calls into the runtime so far.
     pub(super) fn look(&mut self, turn: impl Fn() -> Option<u64>, steps: u64) -> Option<Escape> {
         if steps != self.steps {
             *self = Self { asleep_looks: self.asleep_looks, steps, ..Self::default() };
@@ -53,7 +55,8 @@ impl Watchdog {
             return (self.looks_since_step > BLIND_LOOKS_MAX).then_some(Escape::Sleeps);
         };
 
-        // A thread that has passed on the turn in the meantime is expected to be asleep.
+        // Check again that the thread is still the scheduled one. If it has yielded to another
+        // thread in the meantime, it is expected to be asleep.
         if is_asleep && turn() == Some(thread) {
             self.asleep_looks += 1;
         } else {
@@ -82,8 +85,9 @@ pub(super) fn own_thread_id() -> u64 {
     path.and_then(|path| path.file_name()?.to_str()?.parse().ok()).unwrap_or(UNKNOWN)
 }
 
-/// Counts the threads that are called `name` and are not among `known`. An unnamed thread inherits
-/// its parent's name, so these are the threads that the run's threads spawned with `std::thread`.
+/// Counts the threads that the code under test has spawned with `std::thread` instead of `rt`. An
+/// unnamed thread inherits its parent's name. So these are the threads that have the run's thread
+/// `name`, but whose ids are not among `known`.
 pub(super) fn count_strays(name: &str, known: &BTreeSet<u64>) -> usize {
     let Ok(threads) = fs::read_dir("/proc/self/task") else { return 0 };
     let is_stray = |thread: &fs::DirEntry| {

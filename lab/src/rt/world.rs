@@ -42,8 +42,8 @@ pub(crate) struct Settings {
 /// One run.
 pub(super) struct World {
     pub(super) settings: Settings,
-    /// The name of every thread of the run. The watchdog uses it to find threads that bypass the
-    /// runtime.
+    /// The OS thread name that all threads of the run share. The watchdog uses the name to find
+    /// threads that were spawned without the runtime.
     pub(super) name: String,
     began: Instant,
     pub(super) state: RawMutex<State>,
@@ -66,8 +66,9 @@ pub(super) struct State {
     pub(super) thread_ids: BTreeSet<u64>,
     pub(super) recorder: Recorder,
     pub(super) failure: Option<Failure>,
-    /// A failure that is reported once all threads are blocked, unless the inspector first finds a
-    /// broken rule that explains it.
+    /// A failure whose report is postponed until all threads are blocked. The peers are then
+    /// inspected. If one has violated a rule of the Raft paper, that violation is reported instead,
+    /// as the likely cause.
     pub(super) symptom: Option<Failure>,
     /// Called in virtual time whenever all threads wait.
     pub(super) inspector: Option<Arc<dyn Fn() + Send + Sync>>,
@@ -124,7 +125,8 @@ impl World {
         self.is_over.load(SeqCst)
     }
 
-    /// Whether the threads run one at a time. This changes only under the lock of the state.
+    /// Whether the threads run one at a time, which they do in virtual time until the run is over.
+    /// The result changes only while `state` is locked.
     pub(super) fn has_turns(&self) -> bool {
         !self.settings.is_real_time && !self.is_over()
     }
@@ -178,8 +180,8 @@ impl World {
             return;
         }
         let now = self.time(&state);
-        // A violated Raft rule already explains the failure. Otherwise a lock that is held during a
-        // call is the likely cause.
+        // If the failure is the violation of a Raft rule, it needs no further explanation.
+        // Otherwise look for a lock that is held during an RPC, which would be the likely cause.
         let is_explained = failure.as_ref().is_none_or(|failure| failure.rule.is_some());
         let cause = waits::lock_held_in_call(&state.tasks, now).filter(|_| !is_explained);
         let cause = cause.map(|cause| cause + ", and then: ").unwrap_or_default();
@@ -207,7 +209,7 @@ impl World {
         self.end(Some(Failure::new(format!("a hang: {why}{threads}\n{advice}"))));
     }
 
-    /// Lets `task` run, on a worker if it has no thread yet.
+    /// Lets `task` run. If the task has no OS thread yet, assigns it a worker.
     fn resume(self: &Arc<Self>, mut state: MutexGuard<'_, State>, task: &Arc<Task>) {
         let Some(body) = task.state.lock().body.take() else {
             drop(state);
@@ -245,8 +247,8 @@ impl World {
 
     fn await_job(&self, worker: &Worker) -> Option<Job> {
         loop {
-            // No job is assigned once the run is over. Read that flag first, so that a job assigned
-            // just before the end is not missed.
+            // Read `is_over` before looking for a job. No job is assigned once the run is over, so
+            // in this order the worker cannot miss a job that was assigned just before the end.
             let is_over = self.is_over();
             let job = worker.next.lock().take();
             if job.is_some() || is_over {
@@ -276,8 +278,8 @@ impl World {
         self.turn.store(THREAD_ID.with(|id| *id), SeqCst);
     }
 
-    /// Removes a task that has ended, and passes the turn on. Returns the next task if `worker`
-    /// can run that itself.
+    /// Removes a task that has ended, and schedules the next one. If `worker`, the OS thread of the
+    /// ended task, can run the next task itself, that task is returned.
     fn finish(self: &Arc<Self>, task: &Task, worker: Option<&Arc<Worker>>) -> Option<Job> {
         self.state.lock().tasks.remove(&task.id);
         let Some((mut state, next)) = self.pick_next() else {
@@ -342,8 +344,8 @@ impl World {
         None
     }
 
-    /// Passes the turn on from `me`, which the scheduler has recorded as ready or waiting, and
-    /// returns when `me` has it again.
+    /// Lets the next thread run in place of `me`, and returns when `me` is scheduled again. The
+    /// scheduler must already have recorded `me` as ready or as waiting.
     pub(super) fn switch(self: &Arc<Self>, me: &Task) {
         let Some((state, next)) = self.pick_next() else { return };
         if next.id == me.id {

@@ -33,7 +33,8 @@ impl Change<'_> {
         (0..self.states.len()).filter(|&peer| self.states[peer].holds(index, term)).collect()
     }
 
-    /// Checks that the new state is well-formed, so that a wrong `inspect` is not blamed on a rule.
+    /// Checks that the new state is well-formed. Otherwise a bug in the student's `inspect` would
+    /// be reported as the violation of a Raft rule.
     pub(super) fn check_form(&self) -> Result<(), Failure> {
         let Self { peer, new, .. } = self;
         let what = if new.log.first() == Some(&0) {

@@ -17,9 +17,11 @@ pub(super) struct Elections {
 #[derive(Clone, Default)]
 struct Peer {
     votes: BTreeMap<Term, usize>,
-    /// For each term in which the peer campaigned, the term and index of its last entry then.
+    /// For each term in which the peer was a candidate: the term and the index of its last log
+    /// entry at that time.
     campaigns: BTreeMap<Term, (Term, Index)>,
-    /// The term and the vote with which the peer last replied. These must survive a crash.
+    /// The peer's term and vote at the time of its last reply. Other peers may rely on these, so
+    /// they must survive a crash.
     promised: (Term, Option<usize>),
 }
 
@@ -84,7 +86,8 @@ impl Elections {
     fn check_vote(&mut self, change: &Change<'_>) -> Result<(), Failure> {
         let Change { peer, new, .. } = *change;
         let term = new.term;
-        // Some Rafts keep the term's leader in the field of the vote, which does no harm.
+        // Some implementations store the leader of the current term in `voted_for`. That is
+        // harmless, and does not count as a vote.
         let names_leader =
             new.voted_for.is_some() && new.voted_for.as_ref() == self.leaders.get(&term);
         match (self.peers[peer].votes.get(&term).copied(), new.voted_for) {

@@ -11,7 +11,8 @@ const APPEND_ENTRIES: &str = "Figure 2, AppendEntries";
 
 #[derive(Default)]
 pub(super) struct Logs {
-    /// For each entry that any log has had: the term of the entry before it, and that log's peer.
+    /// For each entry that has appeared in any log, by index and term: the term of the preceding
+    /// entry, and the peer in whose log the entry was first seen.
     predecessors: BTreeMap<(Index, Term), (Term, usize)>,
     /// For each term, its leader and the last state in which that peer led.
     leaders: BTreeMap<Term, (usize, Arc<Inspection>)>,
@@ -19,7 +20,8 @@ pub(super) struct Logs {
     /// seen.
     committed: BTreeMap<Index, Committed>,
     commit_index: Index,
-    /// The terms whose leaders have crashed. Their last entries may not have been seen.
+    /// The terms whose leaders have crashed. Such a leader may have appended entries after it was
+    /// last inspected.
     pub(super) crashed_terms: BTreeSet<Term>,
 }
 
@@ -70,7 +72,8 @@ impl Logs {
         Ok(())
     }
 
-    /// A leader deletes nothing, and a follower only what conflicts with its leader's log.
+    /// Checks that the peer was allowed to delete its entries from `index` on. A leader must never
+    /// delete entries. A follower may delete only entries that conflict with its leader's log.
     fn check_deletion(&self, change: &Change<'_>, index: Index) -> Result<(), Failure> {
         let Change { peer, old, new, .. } = *change;
         if new.snapshot_index < old.snapshot_index {
@@ -119,7 +122,8 @@ impl Logs {
         Err(Failure::rule_violation(&rule, what, &[peer, *leader]).at_index(index))
     }
 
-    /// Logs with the same entry have the same entry before it, and so on to their beginning.
+    /// Checks the Log Matching property: if two logs contain the same entry, then that entry has
+    /// the same predecessor in both. By induction, the logs are then equal up to that entry.
     fn check_matching(&mut self, change: &Change<'_>, differs_at: Index) -> Result<(), Failure> {
         let Change { peer, old, new, .. } = *change;
         let has_new_snapshot = new.snapshot_index != old.snapshot_index;
@@ -166,7 +170,8 @@ impl Logs {
         Err(Failure::rule_violation("section 5.3", what, &[peer, leader]).at_index(index))
     }
 
-    /// A new leader holds all entries that were committed in earlier terms.
+    /// Checks the Leader Completeness property: a new leader must have all entries that were
+    /// committed in earlier terms.
     fn check_completeness(&self, change: &Change<'_>) -> Result<(), Failure> {
         let Change { peer, new, .. } = *change;
         let is_missing = |(index, entry): &(&Index, &Committed)| {
@@ -202,7 +207,8 @@ impl Logs {
 
         let known = if change.is_restart { 0 } else { old.commit_index };
         for index in known + 1..=commit {
-            // A leader may commit, apply and discard an entry between two inspections.
+            // A leader may commit an entry, apply it and compact it into a snapshot between two
+            // inspections. The entry's term is then found only in the old state.
             let discarded = || old.term_at(index).filter(|_| change.stays_leader());
             let Some(term) = new.term_at(index).or_else(discarded) else { continue };
             let first =

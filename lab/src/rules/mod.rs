@@ -54,7 +54,8 @@ impl Rules {
         self.has_gaps = true;
     }
 
-    /// Notes that `peer` has crashed, perhaps after a step that was not inspected.
+    /// Records that `peer` has crashed. Its state may have changed between the last inspection and
+    /// the crash.
     pub(crate) fn note_crash(&mut self, peer: usize) {
         let state = &self.states[peer];
         self.logs.crashed_terms.extend((state.role == Role::Leader).then_some(state.term));
@@ -64,7 +65,8 @@ impl Rules {
         Arc::clone(&self.states[peer])
     }
 
-    /// Takes the present state of `peer`, and returns the first rule that it breaks.
+    /// Records `new` as the current state of `peer`. Fails with the first rule of the Raft paper
+    /// that this state, or the change to it, violates.
     pub(crate) fn observe(
         &mut self,
         peer: usize,

@@ -1,5 +1,6 @@
-//! Tests of the rules on made-up states: those that no planted mistake reaches first, and the
-//! harmless habits that must raise no alarm.
+//! Tests of the rule checks on hand-written states. They cover the rules that none of the
+//! deliberate bugs in the answers violates first. They also cover unusual but correct behaviour,
+//! which must not be reported.
 
 use super::{Activity, Rules};
 use crate::raft::{Inspection, Term};

@@ -64,7 +64,8 @@ fn parse_range(text: &str) -> Option<RangeInclusive<u64>> {
     Some(range).filter(|range| !range.is_empty())
 }
 
-/// The meaning of the word in the variable `name`. The first word is the default.
+/// Reads the environment variable `name`, which must be one of the listed words, and returns the
+/// value listed with that word. The first word is the default.
 fn one_of<T: Copy>(
     variable: impl Fn(&str) -> Option<String>,
     name: &str,

@@ -26,7 +26,8 @@ const DOES_NOT_REPEAT: &str = "A second run with the same seed behaved different
 /// How many failing seeds a report lists.
 const SEEDS_LISTED_MAX: usize = 20;
 
-/// Every running test holds this lock: exclusively if it runs alone, and otherwise shared.
+/// A lock that every test holds while it runs. A test that must run alone holds it exclusively, and
+/// all other tests share it.
 static PROCESS: RwLock<()> = RwLock::new(());
 
 /// One test of a suite. `S` is what it tests, such as [`Rafts`](crate::harness::Rafts).
@@ -126,7 +127,7 @@ impl<S: 'static> Test<S> {
     }
 
     /// Runs the test with `seed`. If it fails, or if `OARLOCK_TWICE` is set, runs it again and
-    /// compares the two fingerprints.
+    /// compares the fingerprints of the two runs, which are hashes of their scheduling decisions.
     fn run_and_compare(
         &self,
         choices: &Choices,
@@ -151,7 +152,8 @@ impl<S: 'static> Test<S> {
         outcome
     }
 
-    /// Whether a second run with `seed` has the same early fingerprint as `outcome`.
+    /// Repeats the beginning of the run with the same `seed`. Returns whether the scheduler makes
+    /// the same decisions as at the beginning of the run that produced `outcome`.
     fn start_is_repeatable(&self, subject: fn(u64) -> S, seed: u64, outcome: &Outcome) -> bool {
         let settings = Settings { seed, is_quiet: true, ends_early: true, ..Settings::default() };
         outcome.early_fingerprint.is_none()
@@ -160,7 +162,8 @@ impl<S: 'static> Test<S> {
 
     fn warn_once(&self, seed: u64) {
         static WARNED: Once = Once::new();
-        // The test framework would hide what `eprintln!` prints in a test that passes.
+        // Write to standard error directly. The test framework captures the output of `eprintln!`,
+        // and hides it if the test passes.
         WARNED.call_once(|| {
             let line = format!(
                 "warning: {} does not repeat with seed {seed}. {DOES_NOT_REPEAT}\n",
@@ -185,7 +188,8 @@ impl<S: 'static> Test<S> {
     }
 }
 
-/// Writes the files of a run, and returns the line that tells where they are.
+/// Writes the run's record and its HTML page, and returns a line that tells the user where they
+/// are.
 fn write_page(record: &Record) -> String {
     match write_files(record) {
         Ok(path) => format!("page: {}", path.display()),

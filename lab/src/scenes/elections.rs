@@ -16,7 +16,8 @@ fn candidates(stage: &Stage) -> Vec<usize> {
     (0..stage.n).filter(|&peer| stage.state(peer).role == Role::Candidate).collect()
 }
 
-/// Two peers campaign in one term, and their requests arrive only then.
+/// Two peers campaign in the same term. Their vote requests are held back until both are
+/// candidates.
 ///
 /// Finds a peer that votes twice, and a loser that forgets its vote when it steps down.
 pub fn two_candidates_2a(theatre: Theatre) {
@@ -36,7 +37,8 @@ pub fn two_candidates_2a(theatre: Theatre) {
     stage.end();
 }
 
-/// All peers start at the same moment, on a network on which their requests for votes cross.
+/// All peers start at the same moment, and the network is slow enough that their vote requests
+/// cross in transit.
 ///
 /// Finds election time-outs that are not random.
 pub fn split_votes_2a(theatre: Theatre) {
@@ -56,7 +58,7 @@ pub fn split_votes_2a(theatre: Theatre) {
     stage.end();
 }
 
-/// The votes of one election arrive when their candidate has begun the next.
+/// The votes of one election are delayed until the candidate has begun its next election.
 ///
 /// Finds a candidate that counts a reply to a request of an earlier term.
 pub fn late_vote_2a(theatre: Theatre) {
@@ -88,7 +90,8 @@ pub fn deposed_leader_2a(theatre: Theatre) {
     let term = stage.state(new).term;
 
     stage.relink(|from, _| (from == old).then_some(true));
-    // No heartbeat reaches the old leader, so it may win a later term between two polls.
+    // Accept a higher term too. No heartbeat reaches the old leader, so it may step down and win a
+    // later election between two polls.
     let steps_down = wait_until(WAIT_MAX, || {
         let seen = stage.state(old);
         seen.role != Role::Leader || seen.term > term
@@ -110,7 +113,8 @@ pub fn timer_after_stale_append_2a(theatre: Theatre) {
     let follower = if new == first { second } else { first };
     sleep(SETTLE_TIME);
 
-    // A leader that has stepped down by itself has other requests than heartbeats.
+    // Run the check only if the old leader is still in its old term. If it has stepped down by
+    // itself and campaigned, its last request is not a heartbeat.
     if let Some((_, heartbeat)) = stage.last_request(old, follower)
         && stage.state(old).term < stage.state(follower).term
     {
@@ -130,8 +134,8 @@ pub fn timer_after_stale_append_2a(theatre: Theatre) {
 
 /// A follower gets nothing but requests for a vote that it must refuse.
 ///
-/// Finds a follower that resets its election timer for them, so that the only peer that could win
-/// never campaigns.
+/// Finds a follower that resets its election timer on those requests. That follower is the only
+/// peer that could win, and would never campaign.
 pub fn timer_after_refused_vote_2b(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2B, scene): requests for a vote that is refused", THREE));
     let [_, behind, _] = stage.leader_first_after_agreement();

@@ -16,7 +16,8 @@ const SERVERS: usize = 3;
 /// The text of an append that is repeated.
 const ONCE: &str = "once";
 
-/// The key-value service under test, on a platform that can stage scenes.
+/// The key-value service under test, together with the simulated platform. Scenes use the platform
+/// to control messages, clocks and threads.
 pub struct KvTheatre {
     stores: Stores,
     simulated: Arc<Simulated>,
@@ -32,7 +33,8 @@ impl KvTheatre {
 
 /// A deposed leader accepts an append, and then applies another request at the same index.
 ///
-/// Finds a server that answers a request as soon as its index is applied.
+/// Finds a server that replies as soon as any entry is applied at the request's index, without
+/// checking that the entry is that request.
 pub fn replaced_entry_3a(theatre: KvTheatre) {
     let KvTheatre { stores, simulated } = theatre;
     let name = "(3A, scene): a new leader replaces the entry of a request";
@@ -62,8 +64,9 @@ pub fn replaced_entry_3a(theatre: KvTheatre) {
 
 /// Random threads of all servers stall between two critical sections, while clerks append.
 ///
-/// Finds a handler that misses its result because it begins to wait too late, and a server that
-/// looks for a repeated request in one critical section and executes it in another.
+/// Finds a handler that misses its result because it begins to wait too late. Also finds a server
+/// that checks for a duplicate request in one critical section, and executes the request in
+/// another.
 pub fn stalls_at_random_3a(theatre: KvTheatre) {
     const CLIENTS: usize = 3;
     const APPENDS: usize = 30;
@@ -157,8 +160,8 @@ pub fn repeat_after_restart_3b(theatre: KvTheatre) {
 /// A server misses an append, gets it in its leader's snapshot, and is elected. The clerk then
 /// repeats the append, as if the reply had been lost.
 ///
-/// Finds a server that takes the keys from `ApplyMsg::Snapshot`, and keeps its own record of the
-/// clerks' requests.
+/// Finds a server that installs the keys from `ApplyMsg::Snapshot`, but not the snapshot's
+/// deduplication table.
 pub fn repeat_after_install_3b(theatre: KvTheatre) {
     let KvTheatre { stores, simulated } = theatre;
     let cluster = with_snapshots(stores, "(3B, scene): an append is repeated after a snapshot");
@@ -186,8 +189,8 @@ fn with_snapshots(stores: Stores, name: &'static str) -> KvCluster {
     )
 }
 
-/// Lets clerk 0 append [`ONCE`], and `other` put until that append is in a snapshot. Returns the
-/// append's request.
+/// Clerk 0 appends [`ONCE`]. The client `other` then makes puts until a snapshot covers that
+/// append. Returns the append's request, so that the caller can deliver it again.
 fn append_into_snapshot(
     simulated: &Simulated,
     cluster: &KvCluster,
@@ -199,8 +202,8 @@ fn append_into_snapshot(
     let requests = (0..SERVERS).filter_map(|to| simulated.network.last_request(FIRST_CLERK, to));
     let (_, append) = requests.max_by_key(|(id, _)| *id).expect("the clerk must call a server");
 
-    // Check this first, so that a server without any deduplication is not told to fix its
-    // snapshots.
+    // First check plain deduplication. Otherwise a server that has none would fail later, with a
+    // misleading message about its snapshots.
     repeat(simulated, &append, other, "an append arrived twice, and took effect twice");
     (0..PUTS).for_each(|i| other.put("other", &i.to_string()));
     append
@@ -215,7 +218,8 @@ fn repeat(simulated: &Simulated, append: &Request, reader: &mut KvClient<'_>, wh
     require_once(reader, what);
 }
 
-/// Checks that the value is [`ONCE`]. Fails with `what` only if the value shows the append again.
+/// Checks that the value is [`ONCE`]. The failure message is `what` only if the value shows that
+/// the append was applied again.
 fn require_once(reader: &mut KvClient<'_>, what: &str) {
     let found = reader.get("k");
     require(found.matches(ONCE).count() <= 1, "section 8", &[], what.to_owned());

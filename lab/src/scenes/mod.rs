@@ -4,7 +4,8 @@
 //! A scene does not depend on the format of a Raft's messages. It cuts links in one direction,
 //! holds requests or replies back, delivers a request twice, lets one peer's clock run fast, stalls
 //! threads, and watches [`inspect`](crate::LabRaft::inspect). Most scenes assert little themselves,
-//! because the checks of the rules find the mistake.
+//! because the harness checks every state against the rules of the Raft paper, and those checks
+//! find the mistake.
 //!
 //! A correct Raft may never get into a scene's situation, for example if it sends nothing while a
 //! call is in flight. The scene then passes.

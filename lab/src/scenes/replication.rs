@@ -31,7 +31,8 @@ pub fn longer_stale_log_2b(theatre: Theatre) {
     stage.end();
 }
 
-/// An old leader comes back with uncommitted entries, at indexes that are committed by now.
+/// An old leader reconnects with uncommitted entries. The other peers have meanwhile committed
+/// different entries at those indexes.
 ///
 /// Finds a follower that checks only the length of its log, and one that commits entries which it
 /// has not compared with the leader's.
@@ -58,7 +59,7 @@ pub fn stale_tail_2b(theatre: Theatre) {
     stage.end();
 }
 
-/// An `AppendEntries` arrives after later ones with more entries.
+/// A delayed `AppendEntries` arrives after newer requests that carried more entries.
 ///
 /// Finds a follower that truncates its log without a conflict.
 pub fn late_append_2b(theatre: Theatre) {
@@ -79,8 +80,8 @@ pub fn late_append_2b(theatre: Theatre) {
     stage.end();
 }
 
-/// A follower's acknowledgement arrives when its leader has lost those entries, leads again, and has
-/// another entry at the same index.
+/// A follower's acknowledgement of some entries is delayed. Before it arrives, the leader is
+/// deposed, loses those entries, is elected again, and appends a different entry at the same index.
 ///
 /// Finds a leader that accepts a reply to a request of an earlier term, and one that keeps
 /// `matchIndex` from an earlier term.
@@ -119,8 +120,8 @@ pub fn late_append_reply_2b(theatre: Theatre) {
 
 /// A leader has an entry of an earlier term, and copies it to a majority (Figure 8 c).
 ///
-/// Finds a leader that commits it by counting replicas. The scene goes on to Figure 8 d, where
-/// another leader rightly overwrites the entry.
+/// Finds a leader that commits that entry by counting replicas. The scene goes on to Figure 8 d,
+/// where another leader rightly overwrites the entry.
 pub fn figure_8_staged_2c(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2C, scene): Figure 8, step by step", FIVE));
     let [s1, s2, s3, s4, s5] = stage.leader_first_after_agreement();
@@ -156,7 +157,7 @@ pub fn figure_8_staged_2c(theatre: Theatre) {
 
 /// A follower's log differs from the leader's in 500 entries of one term, on a slow network.
 ///
-/// Finds a leader that goes back one entry for each call.
+/// Finds a leader that decrements `nextIndex` by only one entry for each rejected `AppendEntries`.
 pub fn long_conflict_2c(theatre: Theatre) {
     const ENTRIES: usize = 500;
     let stage = theatre.open(Setup::new("(2C, scene): a long conflict", THREE));
@@ -167,7 +168,8 @@ pub fn long_conflict_2c(theatre: Theatre) {
     stage.submit(new, ENTRIES);
     stage.agree(1, THREE - 1);
 
-    // A new leader begins its search at the end of its log.
+    // Force a new election. A new leader sets `nextIndex` to the end of its log, and must search
+    // backwards from there.
     stage.start1(first);
     stage.start1(second);
     stage.connect_only(&[first, second]);

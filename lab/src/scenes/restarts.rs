@@ -12,7 +12,8 @@ const THREE: usize = 3;
 /// Finds a peer that does not persist its term and its vote before it replies.
 pub fn restart_after_vote_2c(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2C, scene): a restart between two votes", THREE));
-    // No candidate learns that it has won, so no heartbeat makes the voter persist again.
+    // Hold back all replies, so that no candidate learns that it has won. A winner's heartbeat
+    // could make the voter persist its state, which would hide the mistake.
     stage.hold_all(Leg::Reply, true);
     stage.partition(&[0, 1], &[2]);
     let is_voter = |&peer: &usize| stage.state(peer).voted_for.is_some_and(|vote| vote != peer);
@@ -32,7 +33,7 @@ pub fn restart_after_vote_2c(theatre: Theatre) {
 /// A bare majority commits an entry, and one of its members restarts at once: first the follower,
 /// then the leader.
 ///
-/// Finds a peer that does not persist an entry before the entry counts.
+/// Finds a peer that does not persist an entry before the entry counts towards a majority.
 pub fn restart_after_commit_2c(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2C, scene): a restart just after a commit", THREE));
     for restarts_leader in [false, true] {

@@ -19,7 +19,8 @@ const SERVERS: usize = 3;
 const CALLERS: usize = 12;
 const MAXRAFTSTATE: u64 = 1000;
 
-/// The replicas and the service under test, on a platform that can stage scenes. A scene starts one of the two.
+/// The replicated state machine and the key-value service under test, together with the simulated
+/// platform that scenes control. Each scene starts either the state machine or the service.
 pub struct RsmTheatre {
     rsms: Rsms,
     group: VersionedGroup,
@@ -71,7 +72,8 @@ fn count_until(cluster: &RsmCluster, is_over: impl Fn() -> bool) {
     }
 }
 
-/// A clerk whose every end leads to the leader makes puts that must be refused.
+/// A clerk makes puts that must be refused. All of its ends lead to the leader, so it has no reason
+/// to retry.
 ///
 /// Finds a clerk that always answers `Maybe`, and a server that creates a key at any version.
 pub fn refused_puts_6b(theatre: RsmTheatre) {
@@ -96,7 +98,9 @@ pub fn refused_puts_6b(theatre: RsmTheatre) {
     cluster.end();
 }
 
-/// A leader copies a put to its followers, is deposed, and tells the clerk so. The next leader commits the put.
+/// A leader copies a put to its followers, is deposed, and tells the clerk so. The next leader
+/// commits the put. The clerk's retry is then refused although the put has taken effect, so the
+/// clerk must return `Maybe`.
 ///
 /// Finds a clerk that returns `Maybe` only after a lost message.
 pub fn put_of_a_deposed_leader_6b(theatre: RsmTheatre) {
@@ -157,8 +161,8 @@ pub fn lagging_replica_6c(theatre: RsmTheatre) {
 /// Random threads of all replicas stall between two critical sections, and all replicas crash as
 /// soon as one has a new snapshot.
 ///
-/// Finds a snapshot that is encoded in a later critical section than the one in which its index was
-/// read.
+/// Finds a replica that reads the snapshot's index in one critical section, and encodes the state
+/// in a later one. That state may include commands after the index.
 pub fn stalls_at_random_6c(theatre: RsmTheatre) {
     const ROUNDS_MAX: Duration = Duration::from_secs(70);
     let RsmTheatre { rsms, simulated, .. } = theatre;
@@ -167,7 +171,8 @@ pub fn stalls_at_random_6c(theatre: RsmTheatre) {
     let read = || cluster.try_submit(Op::Null).expect("no replica has answered in 10 s");
     read();
 
-    // A snapshot can wrongly include later commands only if commands after its index are committed.
+    // Wait for a new snapshot whose index is below the commit index. Only such a snapshot can
+    // wrongly include commands after its index.
     let seen = [(); SERVERS].map(|()| Cell::new(0));
     let has_new_snapshot = |server: usize| {
         let state = simulated.state(server);
@@ -202,7 +207,8 @@ pub fn stalls_at_random_6c(theatre: RsmTheatre) {
 fn require_count(cluster: &RsmCluster, expected: u64, advice: &str) {
     const ROUNDS: usize = 10;
     for server in 0..SERVERS {
-        // A new leader commits the entries of earlier terms only together with one of its own.
+        // Submit a no-op in each round after the first. A new leader commits the entries of earlier
+        // terms only together with an entry of its own term.
         let has_count = (0..ROUNDS).any(|round| {
             if round > 0 {
                 cluster.try_submit(Op::Null);

@@ -1,5 +1,5 @@
-//! Scenes of snapshots that meet a log which is not empty. The service takes a snapshot after every
-//! tenth entry.
+//! Scenes about the interaction of snapshots with the entries in a peer's log. The service takes a
+//! snapshot after every tenth entry.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const THREE: usize = 3;
 /// Enough commands for one snapshot, and some entries after it.
 const COMMANDS: usize = 12;
 
-/// A snapshot arrives when its follower has long applied later entries.
+/// A delayed snapshot arrives at a follower that has already applied later entries.
 ///
 /// Finds a follower that goes back to the old snapshot.
 pub fn old_snapshot_2d(theatre: Theatre) {
@@ -71,7 +71,8 @@ pub fn snapshot_over_conflict_2d(theatre: Theatre) {
 
 /// A snapshot has emptied a peer's log. That peer and one with an older log ask each other for votes.
 ///
-/// Finds a peer that takes 0 for the last term or the last index of an empty log.
+/// Finds a peer that reports 0 as the last term or the last index of an empty log, instead of the
+/// snapshot's term and index.
 pub fn emptied_log_2d(theatre: Theatre) {
     /// The index of the service's first snapshot.
     const SNAPSHOT_INDEX: u64 = 9;

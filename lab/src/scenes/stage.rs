@@ -14,8 +14,8 @@ use crate::rt::{now, sleep};
 use crate::simulated::{Simulated, rafts_on};
 use crate::trace;
 
-/// How long a scene waits for something that a Raft does by itself. The labs allow as much for an
-/// election.
+/// How long a scene waits for something that Raft should do by itself, such as an election. The
+/// course's tests allow the same time for an election.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The time for a few heartbeats.
 pub(super) const SETTLE_TIME: Duration = Duration::from_millis(500);
@@ -42,7 +42,7 @@ impl Theatre {
     /// Starts and connects the servers.
     pub(super) fn open(self, setup: Setup) -> Stage {
         let cluster = RaftCluster::new(self.rafts, setup);
-        // A call to a peer that is cut off fails soon, so that no scene waits for it.
+        // Make calls to a disconnected peer fail quickly, so that no scene has to wait for them.
         cluster.platform.set_long_delays(false);
         Stage { cluster, simulated: self.simulated }
     }
@@ -121,8 +121,9 @@ impl Stage {
         self.connect_each(peers.iter().copied());
     }
 
-    /// Lets only the calls of `candidate` through, to `voters`, and lets its clock run fast until
-    /// it leads. Returns whether it does.
+    /// Tries to make `candidate` the leader. Disables all links except those from `candidate` to
+    /// `voters`, and speeds up the candidate's clock so that its election timer fires first.
+    /// Returns whether the candidate has won.
     pub(super) fn elect(&self, candidate: usize, voters: &[usize]) -> bool {
         self.elect_unless(candidate, voters, || false)
     }
@@ -171,8 +172,9 @@ impl Stage {
         self.simulated.network.last_request(from, to)
     }
 
-    /// Cuts `peer` off, and delivers `request` to it again and again. Returns whether the peer
-    /// campaigns in spite of that.
+    /// Disconnects `peer`, and delivers duplicates of `request` to it at short intervals. Returns
+    /// whether the peer starts an election anyway, which shows that the request does not reset its
+    /// election timer.
     pub(super) fn campaigns_in_spite_of(&self, peer: usize, request: &Request) -> bool {
         self.disconnect(peer);
         trace!("TEST", "S{peer} gets nothing but duplicates of one request");
@@ -223,8 +225,9 @@ pub(super) fn leader_of(simulated: &Simulated, servers: &Servers<impl Peer + Clo
     leader().map_or(0, |leader| leader - servers.numbers().start)
 }
 
-/// Lets the peer at position `candidate` catch up with the others, and then win an election. All
-/// `servers` are connected afterwards.
+/// Makes the peer at position `candidate` of `servers` the leader: waits until its log has caught
+/// up with the other peers' logs, and then lets it win an election. All `servers` are connected
+/// afterwards.
 pub(super) fn make_leader(
     simulated: &Simulated,
     servers: &Servers<impl Peer + Clone>,

@@ -3,8 +3,9 @@
 //! earlier one.
 //!
 //! A scene does not know where a Raft takes its locks. So it repeats its scenario in rounds, and
-//! stalls the threads at a different window (see `rt/stalls.rs`) in each round, until they reach no
-//! new window.
+//! stalls the threads at a different *window* in each round, until they reach no new window. A
+//! window is a point in the code at which a thread holds no lock, and is about to take one or to
+//! send on a channel (see `rt/stalls.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,11 +20,14 @@ use crate::rt::{self, now, sleep};
 use crate::rules::messages::{leader_term, sent_without_leading};
 
 const THREE: usize = 3;
-/// A scene begins no round after this time, so that it ends within the limit of a test.
+/// A scene starts no new round once it has run this long, so that it stays within the time limit of
+/// a test.
 const ROUNDS_MAX: Duration = Duration::from_secs(70);
-/// How often each window is tried. An election that the scene has not planned can spoil a round.
+/// How many times each window is tried. One try is not enough, because an unplanned election can
+/// spoil a round.
 const SWEEPS: usize = 2;
-/// The time for a peer to catch up, even if it disturbs its leader first.
+/// How long a scene waits for a peer to catch up. It allows for an extra election, which the
+/// returning peer may cause.
 const CATCH_UP: Duration = Duration::from_millis(1500);
 /// A leader sends at least once in this time.
 const HEARTBEAT: Duration = Duration::from_millis(150);
@@ -45,7 +49,8 @@ impl<'a> Trap<'a> {
         Stalls::of(&self.process).chosen().is_some()
     }
 
-    /// Waits for threads to stall, and lets all later threads pass. Returns their window.
+    /// Waits for threads to stall, and then stops stalling further threads. Returns the window at
+    /// which threads have stalled, or `None` if none has.
     fn close(&self) -> Option<Window> {
         wait_until(HEARTBEAT, || self.has_caught());
         sleep(HEARTBEAT);
@@ -109,8 +114,9 @@ fn heal_partitions(stage: &Stage) {
     wait_until(WAIT_MAX, || (1..THREE).all(|peer| term(peer) == term(0)));
 }
 
-/// Cuts `old` off, and returns the leader that the others elect. It calls no peer, because a call
-/// may wait for a stalled thread.
+/// Disconnects the leader `old`, and returns the new leader that the other peers elect. This uses
+/// the peers' last inspected states, because a direct call into a peer could block on a stalled
+/// thread.
 fn replace(stage: &Stage, old: usize) -> Option<usize> {
     stage.disconnect(old);
     let leader = || stage.simulated.leader_among((0..THREE).filter(|&peer| peer != old));
@@ -140,7 +146,7 @@ pub fn stalled_candidate_2a(theatre: Theatre) {
 
 /// A thread of a voter stalls until the voter has elected another candidate.
 ///
-/// Finds a voter that decides in one critical section, and notes its vote in the next.
+/// Finds a voter that decides in one critical section, and records its vote in the next.
 pub fn stalled_voter_2a(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2A, scene): a stalled thread of a voter", THREE));
     in_each_window(&stage, |tried| {
@@ -163,8 +169,8 @@ pub fn stalled_voter_2a(theatre: Theatre) {
 
 /// A leader gets a command, and one of its threads stalls until the peer follows another leader.
 ///
-/// Finds a `start` that checks the role in one critical section and appends in the next, and a
-/// thread that builds a request or handles a reply without checking the role and the term again.
+/// Finds a `start` that checks the role in one critical section and appends in the next. Also finds
+/// a thread that builds a request or handles a reply without checking the role and the term again.
 pub fn stalled_leader_2b(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2B, scene): a stalled thread of a leader", THREE));
     in_each_window(&stage, |tried| {
@@ -185,7 +191,8 @@ pub fn stalled_leader_2b(theatre: Theatre) {
     stage.end();
 }
 
-/// A follower gets an entry, and one of its threads stalls until the next leader has another entry.
+/// A follower gets an entry, and one of its threads stalls until a new leader has appended a
+/// different entry.
 ///
 /// Finds a follower that checks a request in one critical section, and changes its log in the next.
 pub fn stalled_follower_2b(theatre: Theatre) {
@@ -214,8 +221,8 @@ pub fn stalled_follower_2b(theatre: Theatre) {
 
 /// A thread of a follower stalls until a snapshot has replaced the follower's log.
 ///
-/// Finds an applier that counts an entry as applied in a later critical section, and a snapshot
-/// that overtakes an entry on the apply channel.
+/// Finds an applier that takes an entry in one critical section, and advances `lastApplied` in a
+/// later one. Also finds a peer that sends a snapshot on the apply channel ahead of an older entry.
 pub fn stalled_applier_2d(theatre: Theatre) {
     /// Enough for one snapshot.
     const COMMANDS: usize = 10;

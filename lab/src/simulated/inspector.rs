@@ -23,7 +23,8 @@ pub(super) struct Inspector(RawMutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// The rules of each cluster, by the number of its first server.
+    /// The state of the Raft rule checks for each cluster. The key is the network number of the
+    /// cluster's first server.
     clusters: BTreeMap<usize, Rules>,
     /// The running peers, by server.
     peers: BTreeMap<usize, Watched>,
@@ -103,8 +104,8 @@ fn event_of(server: usize, first: usize, state: &Inspection) -> Kind {
     Kind::State { server, term, voted_for, role, commit_index, snapshot_index, snapshot_term, log }
 }
 
-/// The rules count the peers of a cluster from `S0`. This gives the peers of `failure` the numbers
-/// that they have in the network and on the page.
+/// Translates the server numbers in `failure`. The rule checks number the peers of each cluster
+/// from `S0`, whereas the network and the HTML page number this cluster's peers from `first`.
 fn renumbered(failure: Failure, first: usize) -> Failure {
     let renumber = |word: &str| {
         let number = word.strip_prefix('S')?.trim_end_matches(|c: char| !c.is_ascii_digit());

@@ -36,7 +36,8 @@ pub(super) fn start<S: LabKvServer>(
     })
 }
 
-/// Starts a server of any service on Raft. `start` adds the service's handlers, and returns its peer.
+/// Starts a server of any service that runs on Raft. The function `start` creates the server,
+/// registers the service's handlers, and returns the server's Raft peer.
 pub(super) fn start_replica<R: LabRaft>(
     simulated: &Simulated,
     origin: &Origin<'_>,

@@ -1,5 +1,6 @@
-//! The platform that runs a student's code: the library's own network, byte persisters, crashes that
-//! end threads, and the inspection of each Raft peer.
+//! The platform that runs a student's code. It provides this library's simulated network, and
+//! persisters that keep bytes in memory. It crashes a server by unwinding the server's threads, and
+//! it inspects each Raft peer to check the rules of the Raft paper.
 //!
 //! The functions here must be called within a [run](crate::run).
 

@@ -88,7 +88,8 @@ impl Simulated {
         self.inspector.state(server)
     }
 
-    /// The one of `servers` that was last seen to lead the highest term.
+    /// Among `servers`, returns the leader with the highest term, according to the last inspection
+    /// of each server.
     pub(crate) fn leader_among(&self, servers: impl Iterator<Item = usize>) -> Option<usize> {
         let leaders = servers.filter(|&server| self.state(server).role == Role::Leader);
         leaders.max_by_key(|&server| self.state(server).term)

@@ -8,7 +8,8 @@ use crate::raft::{ApplyMsg, LabRaft, Term};
 use crate::raw_mutex::RawMutex;
 use crate::rt::{self, Receiver};
 
-/// The service of one incarnation. A crash sets it to `None`, so that it applies nothing more.
+/// The service that receives the apply messages of one peer, from its start to its crash. The crash
+/// sets it to `None`, so that nothing more is applied.
 type Service = Arc<RawMutex<Option<Applier>>>;
 
 struct SimulatedRaft<R> {

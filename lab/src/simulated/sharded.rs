@@ -1,4 +1,4 @@
-//! Runs the servers of a sharded service, in either of its forms, and captures their requests.
+//! Runs the servers of a sharded service, for both lab 4 and lab 5, and captures their requests.
 
 use std::sync::Arc;
 

@@ -70,7 +70,8 @@ impl StoredShardClients for Clients {
         Box::new(SimulatedClerk((self.make_clerk)(directory.end_to(STORE), directory)))
     }
 
-    /// The course's 2 s for the moves, and the 5 s that 2A allows for the group's election.
+    /// The sum of two limits: the 2 s that the course allows for the shard migrations, and the 5 s
+    /// that lab 2A allows for the election in the restarted group.
     fn resume_time_max(&self) -> Duration {
         Duration::from_secs(7)
     }

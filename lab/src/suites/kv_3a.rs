@@ -16,13 +16,15 @@ const ONE_KEY_SERVERS: usize = 3;
 const ONE_KEY_CLIENTS: usize = 5;
 const ONE_KEY_APPENDS: usize = 10;
 
-/// How long `one_partition_3a` tries to get a new leader while the old one still leads.
+/// How long `one_partition_3a` keeps trying to reach a state in which the majority has a new leader
+/// while the old leader still believes that it leads.
 const DEPOSING_MAX: Duration = Duration::from_secs(10);
 /// The time for all servers to learn of the highest term after a partition.
 const REUNION: Duration = Duration::from_millis(500);
 /// How long a call to a minority must stay unanswered.
 const NO_PROGRESS: Duration = Duration::from_secs(1);
-/// How long that call may take once there is a majority again.
+/// How long a call that was blocked in a minority may take to complete after the partition has
+/// healed.
 const COMPLETION_MAX: Duration = Duration::from_secs(3);
 
 /// `TestBasic3A`
@@ -35,7 +37,7 @@ pub fn basic_3a(stores: Stores) {
 
 /// `TestSpeed3A`
 ///
-/// Goal: a call takes no longer than consensus does.
+/// Goal: a call completes as soon as its entry is committed, without waiting for a heartbeat.
 /// Method: [`speed`].
 pub fn speed_3a(stores: Stores) {
     speed(stores, "(3A): ops complete fast enough", None);
@@ -93,9 +95,10 @@ pub fn unreliable_one_key_3a(stores: Stores) {
 ///
 /// Goal: a majority serves its clients, a minority serves none, and calls that wait there are
 /// answered when the partition heals.
-/// Method: cut the leader off with one follower; a put and a get there must not end before all
-/// servers are connected again, and then soon. The get begins as soon as the majority has answered a
-/// put, while the old leader still leads.
+/// Method: partition the leader and one follower from the other servers. A put and a get in that
+/// minority must block until the partition heals, and must then complete promptly. The get begins
+/// as soon as the majority has acknowledged a put, while the old leader still believes that it
+/// leads.
 pub fn one_partition_3a(stores: Stores) {
     let cluster = KvCluster::new(
         stores,
@@ -112,7 +115,8 @@ pub fn one_partition_3a(stores: Stores) {
     let (got_done, get_is_done) = rt::channel();
     rt::scope(|scope| {
         let waiting = [putter.ends(), getter.ends()];
-        // The scope waits for the calls in the minority, also after a panic.
+        // Heal the partition even if the test panics. The thread scope waits for the calls that are
+        // blocked in the minority.
         let heal = OnDrop(|| {
             cluster.connect_all();
             for ends in &waiting {
@@ -159,17 +163,20 @@ impl<F: Fn()> Drop for OnDrop<F> {
     }
 }
 
-/// Cuts the leader off with one follower. Returns a client of the majority and two of the minority, as
-/// soon as the majority has answered a put.
+/// Partitions the leader and one follower from the other servers, and waits until the majority has
+/// acknowledged a put. Returns three clients: one connected to the majority, and two connected to
+/// the minority.
 ///
-/// A leader that hears no majority may step down before that answer, and then no get can show
-/// whether it trusts its own state. In that case the partition is healed and made again.
+/// An old leader that cannot reach a majority may step down before that put is acknowledged. A get
+/// could then no longer show whether that leader serves stale reads. In that case this function
+/// heals the partition and tries again.
 fn depose_leader(cluster: &KvCluster) -> [KvClient<'_>; 3] {
     let mut clients = [0, 1, 2].map(|client| cluster.make_client(client, 0..FIVE));
     let deadline = rt::now() + DEPOSING_MAX;
     loop {
-        // Each client opens its session and finds the leader before the partition. Otherwise the put
-        // would reach no log of the minority, and the get would come late.
+        // Each client opens its session and finds the leader before the partition. Otherwise the
+        // test's put would never be appended to a log in the minority, and its get would reach the
+        // old leader too late.
         for client in &mut clients {
             cluster.connect_client(&client.ends(), 0..FIVE);
             client.put("1", "13");
@@ -241,7 +248,7 @@ pub fn persist_concurrent_unreliable_3a(stores: Stores) {
 /// `TestPersistPartition3A`
 ///
 /// Goal: crashes after partitions lose nothing.
-/// Method: [`Scenario::run`] with both.
+/// Method: [`Scenario::run`] with partitions and crashes.
 pub fn persist_partition_3a(stores: Stores) {
     Scenario::new("(3A): restarts, partitions, many clients", MANY_CLIENTS, FIVE)
         .crash()
@@ -251,8 +258,8 @@ pub fn persist_partition_3a(stores: Stores) {
 
 /// `TestPersistPartitionUnreliable3A`
 ///
-/// Goal: all failures together change nothing.
-/// Method: [`Scenario::run`] with all of them.
+/// Goal: the service stays correct under partitions, crashes and lost messages at once.
+/// Method: [`Scenario::run`] with all three faults.
 pub fn persist_partition_unreliable_3a(stores: Stores) {
     Scenario::new("(3A): unreliable net, restarts, partitions, many clients", MANY_CLIENTS, FIVE)
         .unreliable()
@@ -263,8 +270,9 @@ pub fn persist_partition_unreliable_3a(stores: Stores) {
 
 /// `TestPersistPartitionUnreliableLinearizable3A`
 ///
-/// Goal: all failures together, with clients on the same keys: everything is linearizable.
-/// Method: [`Scenario::run`] with all of them, more clients and more servers.
+/// Goal: the history is linearizable when clients share keys, under partitions, crashes and lost
+/// messages.
+/// Method: [`Scenario::run`] with all three faults, more clients and more servers.
 pub fn persist_partition_unreliable_linearizable_3a(stores: Stores) {
     let name = "(3A): unreliable net, restarts, partitions, random keys, many clients";
     Scenario::new(name, RANDOM_KEY_CLIENTS, SEVEN)

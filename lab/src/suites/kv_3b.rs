@@ -25,8 +25,9 @@ const SIZE_ROUNDS: usize = 200;
 
 /// `TestSnapshotRPC3B`
 ///
-/// Goal: a server that was away catches up by a snapshot.
-/// Method: two of three take many puts; then the third must make a majority with one of them.
+/// Goal: a server that was disconnected catches up from a snapshot.
+/// Method: two of the three servers commit many puts. The third server must then form a majority
+/// with one of those two.
 pub fn snapshot_rpc_3b(stores: Stores) {
     let cluster = cluster(stores, "(3B): InstallSnapshot RPC");
     let mut clerk = cluster.make_client(0, 0..SERVERS);
@@ -63,7 +64,8 @@ pub fn snapshot_rpc_3b(stores: Stores) {
 /// `TestSnapshotSize3B`
 ///
 /// Goal: a snapshot holds the state and not the history.
-/// Method: put and get one key many times, and look at the sizes.
+/// Method: put and get one key many times, and check the sizes of the Raft state and of the
+/// snapshot.
 pub fn snapshot_size_3b(stores: Stores) {
     let cluster = cluster(stores, "(3B): snapshot size is reasonable");
     let mut clerk = cluster.make_client(0, 0..SERVERS);
@@ -96,7 +98,7 @@ pub fn speed_3b(stores: Stores) {
 
 /// `TestSnapshotRecover3B`
 ///
-/// Goal: acknowledged writes survive the crash of all servers, in snapshots.
+/// Goal: acknowledged writes that were compacted into snapshots survive the crash of all servers.
 /// Method: [`Scenario::run`] with crashes and snapshots.
 pub fn snapshot_recover_3b(stores: Stores) {
     Scenario::new("(3B): restarts, snapshots, one client", 1, FIVE)
@@ -118,7 +120,7 @@ pub fn snapshot_recover_many_clients_3b(stores: Stores) {
 
 /// `TestSnapshotUnreliable3B`
 ///
-/// Goal: snapshots and lost messages together.
+/// Goal: the service stays correct when it takes snapshots and messages are lost.
 /// Method: [`Scenario::run`] with snapshots on an unreliable network.
 pub fn snapshot_unreliable_3b(stores: Stores) {
     Scenario::new("(3B): unreliable net, snapshots, many clients", SOME_CLIENTS, FIVE)
@@ -129,8 +131,8 @@ pub fn snapshot_unreliable_3b(stores: Stores) {
 
 /// `TestSnapshotUnreliableRecover3B`
 ///
-/// Goal: snapshots, crashes and lost messages together.
-/// Method: [`Scenario::run`] with all of them.
+/// Goal: the service stays correct when it takes snapshots, servers crash, and messages are lost.
+/// Method: [`Scenario::run`] with snapshots and crashes on an unreliable network.
 pub fn snapshot_unreliable_recover_3b(stores: Stores) {
     Scenario::new("(3B): unreliable net, restarts, snapshots, many clients", SOME_CLIENTS, FIVE)
         .unreliable()
@@ -141,8 +143,9 @@ pub fn snapshot_unreliable_recover_3b(stores: Stores) {
 
 /// `TestSnapshotUnreliableRecoverConcurrentPartition3B`
 ///
-/// Goal: all failures together, with snapshots.
-/// Method: [`Scenario::run`] with all of them.
+/// Goal: a service that takes snapshots stays correct under partitions, crashes and lost messages
+/// at once.
+/// Method: [`Scenario::run`] with snapshots and all three faults.
 pub fn snapshot_unreliable_recover_concurrent_partition_3b(stores: Stores) {
     let name = "(3B): unreliable net, restarts, partitions, snapshots, many clients";
     Scenario::new(name, SOME_CLIENTS, FIVE)
@@ -155,8 +158,9 @@ pub fn snapshot_unreliable_recover_concurrent_partition_3b(stores: Stores) {
 
 /// `TestSnapshotUnreliableRecoverConcurrentPartitionLinearizable3B`
 ///
-/// Goal: as above, with clients on the same keys: everything is linearizable.
-/// Method: [`Scenario::run`] with all of them, more clients and more servers.
+/// Goal: the history is linearizable when clients share keys, under partitions, crashes and lost
+/// messages.
+/// Method: [`Scenario::run`] with snapshots, all three faults, more clients and more servers.
 pub fn snapshot_unreliable_recover_concurrent_partition_linearizable_3b(stores: Stores) {
     let name = "(3B): unreliable net, restarts, partitions, snapshots, random keys, many clients";
     Scenario::new(name, RANDOM_KEY_CLIENTS, SEVEN)

@@ -13,7 +13,7 @@ const ITERATIONS: usize = 3;
 const CALLING: Duration = Duration::from_secs(5);
 /// How long the clients run before the partitions begin.
 const BEFORE_PARTITIONS: Duration = Duration::from_secs(1);
-/// A partition lasts an election time-out, and up to this much longer.
+/// Each partition lasts one election time-out, plus a random time of up to this many milliseconds.
 const PARTITION_MS_MORE_MAX: u64 = 199;
 
 /// The percentage of calls that append.
@@ -21,7 +21,8 @@ const APPEND_PERCENT: u64 = 50;
 /// With random keys, the percentage of the other calls that put.
 const PUT_PERCENT: u64 = 10;
 
-/// The Raft state may be this many times as large as the size at which a snapshot is due.
+/// The persisted Raft state may grow to this multiple of `maxraftstate`, the size at which a server
+/// should take a snapshot.
 const RAFT_STATE_FACTOR: u64 = 8;
 
 const SPEED_SERVERS: usize = 3;
@@ -97,7 +98,8 @@ impl Scenario {
         Self { random_keys: true, ..self }
     }
 
-    /// Runs the test: three times five seconds, and then the check of the whole history.
+    /// Runs the test: three iterations in which the clients make calls for five seconds, followed
+    /// by a linearizability check of the whole history.
     pub fn run(self, stores: Stores) {
         let Self { name, servers, reliable, maxraftstate, .. } = self;
         let cluster = KvCluster::new(stores, KvSetup { name, servers, reliable, maxraftstate });
@@ -124,8 +126,8 @@ impl Scenario {
             done.store(true, Ordering::SeqCst);
             if let Some(partitioner) = partitioner {
                 partitioner.join();
-                // A client may wait for a server in a minority, which answers once it learns of a
-                // new term.
+                // Heal the partition. A client may be blocked at a server that was in the minority,
+                // and that server replies only once it learns of a newer term.
                 cluster.connect_all();
                 sleep(ELECTION_TIMEOUT);
             }

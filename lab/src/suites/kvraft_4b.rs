@@ -1,4 +1,5 @@
-//! Lab 4B of 2025: versioned puts on Raft, under the faults of 3A.
+//! Lab 4B of 2025: versioned puts on Raft, under the same faults as in lab 3A: partitions, crashes
+//! and lost messages.
 
 use std::time::Duration;
 

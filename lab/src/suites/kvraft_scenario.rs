@@ -10,8 +10,8 @@ use crate::harness::{Client, GroupCluster, KvSetup, PutCounts, VersionedGroup};
 use crate::rt::{self, Instant, sleep};
 
 const ITERATIONS: usize = 3;
-/// How long the clients race in each iteration. With partitions, they first race that long without
-/// partitions, and then as long again with them.
+/// How long the clients race in each iteration. A test with partitions races for twice this time:
+/// the first half without partitions, and the second half with them.
 const RACE_TIME: Duration = Duration::from_secs(1);
 const RANDOM_KEYS: usize = 100;
 

@@ -1,5 +1,5 @@
-//! Lab 1, MapReduce: the seven checks of `test-mr.sh` (2022), and the variants in the Go tests of
-//! 2026.
+//! Lab 1, MapReduce. These are the seven checks of the course's script `test-mr.sh` from 2022, and
+//! their variants in the course's Go tests from 2026.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -33,7 +33,8 @@ pub fn wc_1(programs: Programs) {
 
 /// `indexer test`, `TestIndexer`
 ///
-/// Goal: an index, whose values are the names of the input files.
+/// Goal: the workers build a correct inverted index, which maps each word to the names of the input
+/// files that contain it.
 pub fn indexer_1(programs: Programs) {
     let check = Check::begin(programs, "indexer", LIMIT);
     run(&check, 2);
@@ -42,7 +43,8 @@ pub fn indexer_1(programs: Programs) {
 
 /// `map parallelism test`, `TestMapParallel`
 ///
-/// Goal: two workers do map tasks at the same time. Each task counts the processes that do one.
+/// Goal: two workers do map tasks at the same time. Each map task counts the processes that are
+/// running a map task at that moment.
 pub fn map_parallel_1(programs: Programs) {
     let check = Check::begin(programs, "mtiming", LIMIT);
     run(&check, 2);
@@ -75,8 +77,8 @@ pub fn job_count_1(programs: Programs) {
 
 /// `job count test`
 ///
-/// Goal: like `job_count_1`, but two of four workers start only after the second has ended, and
-/// find nothing to do.
+/// Goal: like `job_count_1`, but with four workers. The last two start only after the second worker
+/// has exited, and must find no task left.
 pub fn job_count_2022_1(programs: Programs) {
     let check = Check::begin(programs, "jobcount", LIMIT);
     let coordinator = check.coordinator();
@@ -90,7 +92,8 @@ pub fn job_count_2022_1(programs: Programs) {
     assert_eq!(check.output(), ["a 8"]);
 }
 
-/// Goal: no process ends before the whole output is there, though two reduce tasks take long.
+/// Goal: no process exits before the job's output is complete, even though two reduce tasks are
+/// slow.
 fn early_exit(programs: Programs, workers: usize) {
     let check = Check::begin(programs, "early_exit", LIMIT);
     let mut processes = vec![check.coordinator()];
@@ -119,7 +122,8 @@ pub fn early_exit_2022_1(programs: Programs) {
 fn crash_worker(programs: Programs, pause: Duration) {
     let check = Check::begin(programs, "crash", CRASH_LIMIT);
     let mut coordinator = check.coordinator();
-    // A coordinator may leave its socket behind, so only this flag tells that it has ended.
+    // The socket file may remain after the coordinator has exited, so this flag signals the exit
+    // instead.
     let done = AtomicBool::new(false);
     thread::scope(|scope| {
         let _stop = StopOnDrop(&done);
@@ -149,8 +153,8 @@ pub fn crash_worker_2022_1(programs: Programs) {
     crash_worker(programs, Duration::from_secs(1));
 }
 
-/// A scene that the course does not have. Its crash test ends a worker only between two writes, and
-/// the next worker then replaces the file.
+/// An additional test that the course does not have. The course's crash test never kills a worker
+/// in the middle of a write, and the next worker replaces the file anyway.
 ///
 /// Goal: an output file is complete or absent, also if its worker dies while it writes the file.
 pub fn crash_in_output_1(programs: Programs) {

@@ -1,5 +1,6 @@
-//! The course's tests (MIT 6.824, spring 2022, and those that later years added). Each test's first
-//! line names the Go test that it follows, with the same parameters.
+//! The course's tests (MIT 6.824, spring 2022, and those that later years added). The first line of
+//! each test's comment names the Go test that it was ported from. The parameters are the same as in
+//! that Go test.
 
 mod common;
 pub mod kv_3a;

@@ -64,7 +64,7 @@ pub fn re_election_2a(rafts: Rafts) {
 
 /// `TestManyElections2A`
 ///
-/// Goal: four of seven servers have a leader, whichever they are.
+/// Goal: any four of the seven servers can elect a leader.
 /// Method: nine times, disconnect three servers drawn at random and ask for the leader.
 pub fn many_elections_2a(rafts: Rafts) {
     let cluster = RaftCluster::new(rafts, Setup::new("(2A): multiple elections", MANY_SERVERS));

@@ -15,7 +15,8 @@ const FIVE_MAJORITY: usize = 3;
 
 const QUIET: Duration = ELECTION_TIMEOUT.saturating_mul(2);
 
-/// How many times a test tries to get through a term without an election.
+/// Some tests are valid only if no election happens while they run. Such a test starts over when
+/// the term changes, and makes at most this many attempts.
 const ATTEMPTS: usize = 5;
 /// The pause between those attempts.
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(3);
@@ -39,7 +40,8 @@ const IDLE_RPCS_MAX: u64 = 3 * 20;
 /// `TestBasicAgree2B`
 ///
 /// Goal: commands are committed, at indexes from 1 on.
-/// Method: nothing is at an index before its command is given, and all servers have it afterwards.
+/// Method: check that no server has applied an index before its command is submitted, and that all
+/// servers have applied it afterwards.
 pub fn basic_agree_2b(rafts: Rafts) {
     let cluster = RaftCluster::new(rafts, Setup::new("(2B): basic agreement", SERVERS));
     for (index, command) in (1..).zip(AGREEMENTS) {
@@ -215,8 +217,8 @@ fn start_concurrently(cluster: &RaftCluster) -> Option<()> {
 /// `TestRejoin2B`
 ///
 /// Goal: a leader that was cut off discards the entries that no other server has.
-/// Method: give it commands while it is disconnected, agree on others, and connect it again when
-/// its successor is disconnected.
+/// Method: submit commands to the disconnected leader, and commit different commands in the
+/// majority. Then disconnect the new leader, and reconnect the old one.
 pub fn rejoin_2b(rafts: Rafts) {
     let cluster =
         RaftCluster::new(rafts, Setup::new("(2B): rejoin of partitioned leader", SERVERS));
@@ -240,8 +242,8 @@ pub fn rejoin_2b(rafts: Rafts) {
 /// `TestBackup2B`
 ///
 /// Goal: a leader finds quickly where a follower's log diverges from its own.
-/// Method: two groups of servers get fifty commands each that they cannot commit, in different
-/// terms, and must then follow each other.
+/// Method: in different terms, two minorities each append fifty commands that they cannot commit.
+/// Later leaders must then overwrite those entries in time.
 pub fn backup_2b(rafts: Rafts) {
     let cluster = RaftCluster::new(
         rafts,
@@ -263,8 +265,8 @@ pub fn backup_2b(rafts: Rafts) {
     give_a_burst(&cluster, first);
     cluster.disconnect_each(ours);
 
-    // The other three commit commands. Then their leader, left with one follower, also gets
-    // commands that cannot be committed.
+    // The other three servers commit commands. Then one of them is disconnected, and their leader
+    // appends commands that it cannot commit either.
     cluster.connect_each(theirs);
     agree_on_a_burst();
     let second = cluster.check_one_leader();
@@ -315,7 +317,8 @@ pub fn count_2b(rafts: Rafts) {
     cluster.end();
 }
 
-/// The count of RPCs at the end; `None` if the term changed meanwhile.
+/// Commits a series of commands, and checks how many RPCs that takes. Returns the total number of
+/// RPCs afterwards, or `None` if the term changed meanwhile.
 fn count_commands(cluster: &RaftCluster) -> Option<u64> {
     let leader = cluster.check_one_leader();
     let before = rpcs(cluster);

@@ -24,9 +24,11 @@ const LONG_PAUSE_PERCENT: u64 = 10;
 /// The long pause, which leaves time to commit the command.
 const LONG_PAUSE_MS: RangeInclusive<u64> = 0..=499;
 
-/// On the unreliable network, replies are held back from this iteration on.
+/// In the Figure 8 test on an unreliable network, long delays of replies are switched on at this
+/// iteration.
 const REORDERING_FROM: usize = 200;
-/// On the unreliable network, the percentage of iterations that disconnect the leader.
+/// In the Figure 8 test on an unreliable network, the percentage of iterations that disconnect the
+/// leader.
 const CUT_OFF_PERCENT: u64 = 50;
 /// On the unreliable network, commands are below this number.
 const SMALL_NUMBERS: i64 = 10_000;
@@ -44,10 +46,12 @@ const CHURN_CLIENTS: u64 = 3;
 const CHURN_LOOKS_MS: [u64; 5] = [10, 20, 50, 100, 200];
 /// How long the first client pauses when it finds no leader.
 const CHURN_NO_LEADER_MS: u64 = 79;
-/// Each further client pauses this much longer than the one before it.
+/// When it finds no leader, client `i` pauses for `CHURN_NO_LEADER_MS` plus `i` times this many
+/// milliseconds.
 const CHURN_NO_LEADER_STEP_MS: u64 = 17;
-/// In virtual time a client pauses this long before each command, because persisting a long log
-/// costs no time there. That gives about as many commands as the course's own solution commits.
+/// In virtual time, a client of the churn tests pauses this long before each command. In real time
+/// the cost of persisting a long log slows the clients down, but in virtual time persisting is
+/// free. With this pause, about as many commands are committed as with the course's own solution.
 const CHURN_VIRTUAL_PAUSE: Duration = Duration::from_millis(20);
 
 /// `TestPersist12C`
@@ -89,9 +93,9 @@ pub fn persist1_2c(rafts: Rafts) {
 
 /// `TestPersist22C`
 ///
-/// Goal: a majority that restarts goes on from what it has agreed on.
-/// Method: in each round three servers agree, fail, and two of them come back with a third that
-/// was away.
+/// Goal: a majority of restarted servers keeps the entries that were committed before.
+/// Method: in each round, three of five servers commit a command and are then disconnected. The
+/// other two restart, and must form a majority with one of the three, which restarts too.
 pub fn persist2_2c(rafts: Rafts) {
     let cluster = RaftCluster::new(rafts, Setup::new("(2C): more persistence", FIVE));
     let mut commands = 11..;
@@ -123,8 +127,9 @@ pub fn persist2_2c(rafts: Rafts) {
 
 /// `TestPersist32C`
 ///
-/// Goal: a leader that restarts beside a follower that was away brings it up to date.
-/// Method: two agree and crash, one of them comes back with the third.
+/// Goal: a restarted leader brings a follower that was disconnected up to date.
+/// Method: the leader and one follower commit a command, and both crash. The leader restarts, and
+/// must form a majority with the follower that missed the command.
 pub fn persist3_2c(rafts: Rafts) {
     let cluster = RaftCluster::new(
         rafts,
@@ -207,9 +212,10 @@ pub fn unreliable_agree_2c(rafts: Rafts) {
 
 /// `TestFigure8Unreliable2C`
 ///
-/// Goal: logs that differ in many terms come together again, fast enough on a network that loses,
+/// Goal: logs that have diverged over many terms converge quickly enough, on a network that loses,
 /// delays and reorders messages.
-/// Method: as in Figure 8, but leaders are disconnected, and get commands all the while.
+/// Method: like `figure_8_2c`, but leaders are disconnected instead of crashed, and they keep
+/// receiving commands.
 pub fn figure_8_unreliable_2c(rafts: Rafts) {
     let setup = Setup::new("(2C): Figure 8 (unreliable)", FIVE).reliable(false);
     let cluster = RaftCluster::new(rafts, setup);
@@ -240,7 +246,8 @@ pub fn figure_8_unreliable_2c(rafts: Rafts) {
 
 /// `TestReliableChurn2C`
 ///
-/// Goal: what clients saw committed stays, while servers come and go.
+/// Goal: every command that a client saw committed stays in the log, while servers crash, restart
+/// and are disconnected.
 /// Method: see `churn`.
 pub fn reliable_churn_2c(rafts: Rafts) {
     churn(rafts, Setup::new("(2C): churn", FIVE));
@@ -254,8 +261,9 @@ pub fn unreliable_churn_2c(rafts: Rafts) {
     churn(rafts, Setup::new("(2C): unreliable churn", FIVE).reliable(false));
 }
 
-/// Three clients give commands to any server that takes them, and note the committed ones, while
-/// servers are disconnected, crashed and restarted. In the end everything they noted must be there.
+/// Three clients submit commands to any server that accepts them, and record the commands that they
+/// see committed. Meanwhile servers are disconnected, crashed and restarted. At the end, every
+/// recorded command must be in the log.
 fn churn(rafts: Rafts, setup: Setup) {
     let cluster = RaftCluster::new(rafts, setup);
     let random = &cluster.random;

@@ -59,7 +59,8 @@ pub fn snapshot_install_unreliable_2d(rafts: Rafts) {
 
 /// `TestSnapshotInstallCrash2D`
 ///
-/// Goal: a server that crashed starts from its own snapshot, and catches up by another.
+/// Goal: a server that crashed starts from its own snapshot, and catches up from the leader's
+/// snapshot.
 /// Method: see `take_snapshots`.
 pub fn snapshot_install_crash_2d(rafts: Rafts) {
     take_snapshots(rafts, "(2D): install snapshots (crash)", Away::Crashed, true);
@@ -73,8 +74,9 @@ pub fn snapshot_install_un_crash_2d(rafts: Rafts) {
     take_snapshots(rafts, "(2D): install snapshots (unreliable+crash)", Away::Crashed, false);
 }
 
-/// Thirty rounds: a victim goes away, the others agree on enough for a snapshot or two, the victim
-/// comes back and agrees with them. The logs stay short throughout.
+/// Runs thirty rounds. In each round, one server is disconnected or crashed, as `away` says. The
+/// other servers commit enough commands for one or two snapshots. The absent server then returns,
+/// and must catch up. The logs must stay short throughout.
 fn take_snapshots(rafts: Rafts, name: &'static str, away: Away, reliable: bool) {
     let cluster =
         RaftCluster::new(rafts, Setup::new(name, SERVERS).reliable(reliable).with_snapshots());
@@ -99,7 +101,8 @@ fn take_snapshots(rafts: Rafts, name: &'static str, away: Away, reliable: bool) 
         for _ in 0..random.range(COMMANDS) {
             cluster.start(sender, random.number());
         }
-        // If no server is away all catch up here, and none needs another's snapshot.
+        // In the variant without failures, wait for all servers to apply the command. Then no
+        // server falls so far behind that it needs the leader's snapshot.
         let present = if away == Away::Never { SERVERS } else { MAJORITY };
         cluster.one(random.number(), present, Retry::Yes);
         let log_bytes = cluster.log_size();
@@ -121,7 +124,8 @@ fn take_snapshots(rafts: Rafts, name: &'static str, away: Away, reliable: bool) 
 /// `TestSnapshotAllCrash2D`
 ///
 /// Goal: nothing is lost when all servers crash, whether a snapshot was taken or not.
-/// Method: agree on some commands, crash and start everybody, and look where the next one goes.
+/// Method: commit some commands, crash and restart all servers, and check that the next command
+/// gets a higher index.
 pub fn snapshot_all_crash_2d(rafts: Rafts) {
     let cluster = RaftCluster::new(
         rafts,

@@ -16,18 +16,20 @@ const REPLAYED_INCS: u64 = 100;
 /// How many threads submit at once to servers that are cut off or shut down.
 const SUBMITS: usize = 100;
 
-/// The time for those threads to submit before the majority goes on.
+/// How long the test lets the threads submit to the disconnected leader, before it submits to the
+/// majority.
 const SUBMITTED: Duration = Duration::from_millis(10);
-/// The time for those threads to submit before the servers are shut down.
+/// How long the test lets the threads submit, before it shuts the servers down.
 const UNDER_WAY: Duration = Duration::from_millis(20);
 /// How long commands that were submitted to a minority must have no effect.
 const NO_PROGRESS: Duration = Duration::from_secs(1);
-/// How soon those commands must be answered once there is a majority again.
+/// The time within which the commands that were submitted to a minority must return, once the
+/// partition has healed.
 const ANSWERED_MAX: Duration = Duration::from_secs(1);
 /// How long all servers stay down, and how long the test idles after the replay.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Once all servers are down, every submitting thread gives up within this time: the 10 s for which
-/// it tries, and one more.
+/// Once all servers are down, every submitting thread must give up within this time. It is the 10 s
+/// for which a thread retries, plus a margin of 1 s.
 const GIVEN_UP_MAX: Duration = Duration::from_secs(11);
 
 /// The size of the Raft state at which a snapshot is due, in bytes.
@@ -38,8 +40,9 @@ const SNAPSHOT_INCS: u64 = 100;
 
 /// `TestBasic4A` (2025)
 ///
-/// Goal: what is submitted is answered by the state machine, and executed by all of them.
-/// Method: count, and look at every server's count.
+/// Goal: each submitted operation returns the state machine's result, and every replica executes
+/// it.
+/// Method: increment the counter, and check its value on every server.
 pub fn basic_4a(rsms: Rsms) {
     let cluster =
         RsmCluster::new(rsms, "(4A of 2025): Submit() returns correct value", SERVERS, None);
@@ -53,7 +56,7 @@ pub fn basic_4a(rsms: Rsms) {
 /// `TestConcurrent4A` (2025)
 ///
 /// Goal: every concurrent caller gets an answer, and each operation is executed once.
-/// Method: count from many threads, and look at every server's count.
+/// Method: increment the counter from many threads, and check its value on every server.
 pub fn concurrent_4a(rsms: Rsms) {
     let cluster = RsmCluster::new(rsms, "(4A of 2025): concurrent submit", SERVERS, None);
     rt::scope(|scope| {
@@ -68,7 +71,7 @@ pub fn concurrent_4a(rsms: Rsms) {
 /// `TestLeaderFailure4A` (2025)
 ///
 /// Goal: a majority goes on without its leader, which catches up when it comes back.
-/// Method: disconnect the leader and count.
+/// Method: disconnect the leader and increment the counter.
 pub fn leader_failure_4a(rsms: Rsms) {
     let cluster = RsmCluster::new(rsms, "(4A of 2025): submit after leader failure", SERVERS, None);
     cluster.inc();
@@ -85,7 +88,7 @@ pub fn leader_failure_4a(rsms: Rsms) {
 ///
 /// Goal: a leader that is cut off answers none of its callers. Once reconnected, it tells them all
 /// that their operations had no effect, even though the log never grows to those indexes again.
-/// Method: submit many operations to it that must not be executed, and one to the majority.
+/// Method: submit many operations to the disconnected leader, and only one to the majority.
 pub fn leader_partition_4a(rsms: Rsms) {
     let cluster =
         RsmCluster::new(rsms, "(4A of 2025): submit on a leader in a minority", SERVERS, None);
@@ -124,7 +127,8 @@ pub fn leader_partition_4a(rsms: Rsms) {
     cluster.end();
 }
 
-/// How many of the next `most` answers come within `timeout`; none of them may be a count.
+/// Receives up to `most` results of `submit` from `answers` within `timeout`, and returns how many
+/// arrived. Panics unless each result is `None`, which is a refusal.
 fn refusals(answers: &Receiver<Option<u64>>, most: usize, timeout: Duration) -> usize {
     let deadline = Instant::now() + timeout;
     let next = || answers.recv_timeout(deadline - Instant::now()).ok();
@@ -162,8 +166,8 @@ pub fn shutdown_4a(rsms: Rsms) {
 
 /// `TestRestartSubmit4A` (2025)
 ///
-/// Goal: servers that were shut down in the middle of much work start and go on.
-/// Method: see `count_and_restart` and `shut_down_under_way`; then count once more.
+/// Goal: servers that were shut down under load can restart and continue.
+/// Method: see `count_and_restart` and `shut_down_under_way`; then increment the counter once more.
 pub fn restart_submit_4a(rsms: Rsms) {
     let cluster =
         RsmCluster::new(rsms, "(4A of 2025): restart of servers with much to do", SERVERS, None);
@@ -178,7 +182,8 @@ pub fn restart_submit_4a(rsms: Rsms) {
 /// `TestSnapshot4C` (2025)
 ///
 /// Goal: snapshots keep the Raft state small, and replace the operations they cover.
-/// Method: count, look at the size, restart all servers, and count on.
+/// Method: increment the counter many times, check the size of the Raft state, restart all servers,
+/// and increment the counter again.
 pub fn snapshot_4c(rsms: Rsms) {
     let cluster =
         RsmCluster::new(rsms, "(4C of 2025): rsm with snapshots", SERVERS, Some(MAXRAFTSTATE));
@@ -196,7 +201,8 @@ pub fn snapshot_4c(rsms: Rsms) {
     cluster.end();
 }
 
-/// Counts to a hundred, shuts all servers down, starts them, and counts on.
+/// Increments the counter to a hundred, restarts all servers, and checks that the counter continues
+/// from there.
 fn count_and_restart(cluster: &RsmCluster) {
     for _ in 0..REPLAYED_INCS {
         let count = cluster.inc();

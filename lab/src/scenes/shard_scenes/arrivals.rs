@@ -12,8 +12,8 @@ use crate::simulated::Simulated;
 use crate::suites::lab_2022::{A, B, Data};
 use crate::suites::{ELECTION_TIMEOUT, lab_2022, lab_2025};
 
-/// Isolates the leader of `group`, so that it cannot commit anything during the migration that
-/// `begin` starts, and then crashes it.
+/// Isolates the leader of `group`, calls `begin` to start a shard migration, and then crashes that
+/// leader. The isolated leader can receive the shards, but cannot commit them.
 fn lose_uncommitted(
     simulated: &Simulated,
     cluster: &ShardCluster,
@@ -34,7 +34,8 @@ fn lose_uncommitted(
     );
 }
 
-/// Lets group B wait for the shards of group A, which is down.
+/// Fills group A with keys, crashes it, and joins group B. Group B is then waiting for shards that
+/// A cannot send. Returns the keys.
 fn await_shards(lab: &lab_2022::Lab) -> Data<'_> {
     lab.admin().join(&[A]);
     let data = Data::put(lab, SHARDS, VALUE_BYTES);
@@ -58,7 +59,8 @@ pub fn uncommitted_shard_4b(theatre: ShardTheatre<Shards>) {
 }
 
 /// A leader commits the shards that arrive, and crashes before its followers learn of the commit.
-/// The group then leaves, so no clerk's request gets into its log.
+/// The group then leaves the configuration. So clerks send it no requests, which would have made
+/// the new leader commit the earlier entries.
 ///
 /// Finds a new leader that commits no entry of its own term.
 pub fn idle_new_leader_4b(theatre: ShardTheatre<Shards>) {

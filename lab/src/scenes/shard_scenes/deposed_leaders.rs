@@ -11,9 +11,9 @@ use crate::suites::lab_2025::FIRST;
 use crate::suites::{ELECTION_TIMEOUT, lab_2022, lab_2025};
 use crate::trace;
 
-/// Cuts the leader of `servers` off from the other servers, and from all clerks but `reader`. As
-/// soon as the other servers have acknowledged `write`, `read` begins at the old leader. A second
-/// later all are connected again.
+/// Cuts the leader of `servers` off from the other servers, and from all clerks but `reader`. Then
+/// calls `write`, which the other servers handle. As soon as the write is acknowledged, calls
+/// `read`, which goes to the old leader. A second later, the partition is healed.
 fn read_at_deposed_leader(
     simulated: &Simulated,
     cluster: &ShardCluster,
@@ -22,7 +22,8 @@ fn read_at_deposed_leader(
     write: impl FnOnce(),
     read: impl FnOnce() + Send,
 ) {
-    // A leader may trust its state only once it has committed an entry of its own.
+    // Give the leader time to commit an entry of its own term. Before that, even a leader that
+    // wrongly serves reads from its local state may refuse to do so.
     sleep(SETTLE_TIME);
     let position = leader_of(simulated, servers);
     let numbers = servers.numbers();
@@ -50,7 +51,8 @@ fn read_at_deposed_leader(
 
 /// A clerk asks a deposed leader of the controller for the newest configuration.
 ///
-/// Finds a controller that answers a query without its log.
+/// Finds a controller that answers a query from its local state, without putting the query through
+/// the log.
 pub fn deposed_leader_4a(theatre: ShardTheatre<Shards>) {
     let ShardTheatre { service, simulated } = theatre;
     let lab = &lab_2022::Lab::controller(service, "(4A, scene): a query at a deposed leader", true);

@@ -1,4 +1,5 @@
-//! Scenes in which a group gets an append twice, while its shard stays.
+//! Scenes in which a group receives the same append twice, while the key's shard stays in that
+//! group.
 
 use super::theatre::{ShardTheatre, leading_server};
 use crate::harness::{Overheard, Shards};
@@ -66,7 +67,8 @@ pub fn repeat_after_restart_4b(theatre: ShardTheatre<Shards>) {
         sleep(SETTLE_TIME);
     };
 
-    // Check this first, so that a group without any deduplication is not told to fix its snapshots.
+    // First check plain deduplication. Otherwise a group that has none would fail later, with a
+    // misleading message about its snapshots.
     repeat();
     other.check(KEY, ONCE);
     (0..PUTS).for_each(|nth| other.put("1", &nth.to_string()));

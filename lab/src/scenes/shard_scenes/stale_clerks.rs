@@ -11,8 +11,8 @@ use crate::suites::lab_2025::FIRST;
 use crate::suites::{ELECTION_TIMEOUT, lab_2022, lab_2025};
 use crate::trace;
 
-/// For each shard, a clerk that has put `value` under a key of that shard. The key is the clerk's
-/// position.
+/// Returns one clerk for each shard. The clerk at index `i` has put `value` under the key `i`, and
+/// so has cached the current configuration.
 fn clerks_after_put<'a>(lab: &'a lab_2022::Lab, value: &str) -> Vec<lab_2022::Client<'a>> {
     let after_put = |key: usize| {
         let mut clerk = lab.client();
@@ -51,10 +51,12 @@ pub fn stale_clerk_4b(theatre: ShardTheatre<Shards>) {
     lab.end();
 }
 
-/// Clerks append while their shards cannot move, because group B is down: first as the new group,
-/// and then as the old one. Group A refuses the appends, and the clerks repeat them.
+/// Clerks append while the migration of their shards is blocked, because group B is down. Group B
+/// is the destination of the migration in the first round, and the source in the second. Group A
+/// refuses the appends, and the clerks repeat them.
 ///
-/// Finds a group that notes a request as done although it has refused that request.
+/// Finds a group that records a request in its deduplication table although it has refused that
+/// request.
 pub fn refused_append_4b(theatre: ShardTheatre<Shards>) {
     let lab = &lab_2022::Lab::new(theatre.service, "(4B, scene): refused appends", true, None);
     let mut admin = lab.admin();
@@ -102,11 +104,12 @@ fn append_until_restart(
     }
 }
 
-/// Puts are on their way to a group while its shards move away, and while they move back. They
-/// arrive when a shard is installed there again, and is still frozen at the other group. New clerks
-/// then read at that other group, because the change is not over.
+/// Puts to a group are delayed, while the group's shards migrate to a second group and then start
+/// to migrate back. The puts arrive when a shard has been installed at the first group again, but
+/// is still frozen at the second. The configuration change has not finished, so new clerks still
+/// send their gets to the second group.
 ///
-/// Finds a frozen shard that answers gets.
+/// Finds a group that answers gets for a frozen shard, and so returns stale values.
 pub fn stale_clerk_5a(theatre: ShardTheatre<StoredShards>) {
     let ShardTheatre { service, simulated } = theatre;
     let lab = &lab_2025::Lab::new(service, "(5A, scene): gets of a frozen shard", true);

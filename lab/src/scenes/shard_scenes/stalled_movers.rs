@@ -1,5 +1,6 @@
-//! A scene in which a group's *mover* stalls: the thread of the leader that fetches configurations
-//! and moves shards. It stalls in a call, because the scene holds the call's request or reply back.
+//! A scene in which a group's *mover* stalls. The mover is the leader's thread that fetches
+//! configurations and migrates shards. The scene stalls it inside an RPC, by holding back the
+//! request or the reply.
 
 use std::time::Duration;
 
@@ -17,9 +18,10 @@ use crate::suites::lab_2022::{A, B, Data, Lab};
 /// than the time after which a wait for a lock counts as a deadlock.
 const STALL_MAX: Duration = Duration::from_secs(7);
 
-/// A mover stalls while group B joins. Its server is deposed, the next leader finishes that move and
-/// later ones, and the server is elected again. Only then does the mover go on. It stalls once in
-/// its call to the controller, and once in the call that sends or fetches a shard.
+/// A mover stalls while group B joins. Its server is deposed, the next leader finishes that move
+/// and later ones, and the server is elected again. Only then does the mover go on. The scene tries
+/// two places for the stall: the mover's call to the controller, and the call that sends or fetches
+/// a shard.
 ///
 /// Finds a group that applies an old configuration, or an old step of a move.
 pub fn stalled_mover_4b(theatre: ShardTheatre<Shards>) {
@@ -37,7 +39,8 @@ pub fn stalled_mover_4b(theatre: ShardTheatre<Shards>) {
         "a configuration is the next one, and no shard still moves,",
     );
 
-    // One of the two groups calls the other for a move, or both do.
+    // Depending on the design, the old group pushes a shard, the new group pulls it, or both make
+    // calls. So try each group as the caller.
     for (group, other) in [(A, B), (B, A)] {
         join_with_late_replies(&simulated, lab, group, other);
         overtake_mover(&simulated, lab, data, group, "a step belongs to the present configuration");
@@ -45,8 +48,11 @@ pub fn stalled_mover_4b(theatre: ShardTheatre<Shards>) {
     lab.end();
 }
 
-/// Group B has just joined, and the mover of `group` may be stalled. Lets that mover go on when later
-/// moves have given `group` the same shards once more. Group B has left afterwards, unless it is `group`.
+/// Makes the stalled mover of `group` outdated, and then resumes it. Group B must have just joined.
+///
+/// While the mover is stalled, its server is deposed, and later migrations give `group` the same
+/// shards once more. The server is then elected again, and the mover resumes. On return, group B
+/// has left the configuration, unless `group` is B.
 fn overtake_mover(
     simulated: &Simulated,
     lab: &Lab,

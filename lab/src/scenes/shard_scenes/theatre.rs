@@ -21,7 +21,8 @@ use crate::versioned::LabVersionedServer;
 pub(super) const HANDOVER: Duration = Duration::from_secs(3);
 pub(super) const VALUE_BYTES: usize = 5;
 
-/// The sharded service under test, on a platform that can stage scenes.
+/// The sharded service under test, together with the simulated platform. Scenes use the platform to
+/// control messages, clocks and threads.
 pub struct ShardTheatre<S> {
     pub(super) service: S,
     pub(super) simulated: Arc<Simulated>,
@@ -60,7 +61,8 @@ pub(super) fn leading_server(simulated: &Simulated, lab: &ShardCluster, group: G
     lab.servers_of(group).start + leader_of(simulated, &lab.group(group))
 }
 
-/// Lets group B join, while the calls of the leader of `group` to the controller are held back.
+/// Joins group B, while holding back the calls from the leader of `group` to the controller. So
+/// `group` learns of the new configuration late.
 pub(super) fn join_with_late_query(simulated: &Simulated, lab: &Lab, group: GroupId) {
     let leader = leading_server(simulated, lab, group);
     trace!("TEST", "the calls of S{leader} to the controller are held");
@@ -73,14 +75,16 @@ pub(super) fn join_with_late_query(simulated: &Simulated, lab: &Lab, group: Grou
     sleep(SETTLE_TIME);
 }
 
-/// Lets group B join, while the leader of `group` gets no reply from the leader of `other`.
+/// Joins group B, while holding back the replies from the leader of `other` to the leader of
+/// `group`.
 pub(super) fn join_with_late_replies(
     simulated: &Simulated,
     lab: &Lab,
     group: GroupId,
     other: GroupId,
 ) {
-    // `other` gets the configuration first, so that its replies are not refusals.
+    // Let `other` learn of the configuration before `group` does. Otherwise `other` would refuse
+    // the calls of `group`, and the held replies would only be refusals.
     join_with_late_query(simulated, lab, group);
     simulated.network.stop_holding();
 
@@ -92,9 +96,9 @@ pub(super) fn join_with_late_replies(
     sleep(SETTLE_TIME);
 }
 
-/// Runs `scenario`, and releases the held messages when it is over. They are released after
-/// `timeout` at the latest, because in a correct service the scenario may be waiting for one of
-/// them.
+/// Runs `scenario`, and then releases the messages that are held back. If the scenario takes longer
+/// than `timeout`, the messages are released at that point. Even in a correct service, the scenario
+/// may be waiting for one of them.
 pub(super) fn release_after(
     simulated: &Simulated,
     timeout: Duration,

@@ -10,15 +10,16 @@ use crate::suites::common::by_time;
 /// If no call has returned for this long, the remaining calls are taken to be blocked.
 pub(super) const SILENCE: Duration = Duration::from_secs(2);
 
-/// In real time, many new clerks at once may take this long for a key that is served.
+/// In real time, the longest that a call for an available key may take when many new clerks start
+/// at once.
 const SLOW_CALL_MAX: Duration = Duration::from_secs(20);
 
 /// Returns the keys that are served while `group` is down, in ascending order.
 ///
-/// Crashes the group, and runs `check` for each of the keys `0..keys` at once. A key counts as
-/// served if its check returns before no call has returned for [`SILENCE`]. The first `awaited`
-/// checks may be slower in real time. Then restarts the group, so that the remaining checks return
-/// too.
+/// Crashes the group, and runs `check` for each of the keys `0..keys` at once. Collects the keys
+/// whose checks return, until no check has returned for [`SILENCE`]. In real time, it waits longer
+/// for each of the first `awaited` results. Then restarts the group, so that the blocked checks
+/// return too.
 pub(super) fn served_without(
     cluster: &ShardCluster,
     group: GroupId,

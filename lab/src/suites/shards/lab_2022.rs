@@ -28,7 +28,7 @@ pub const C: GroupId = 3;
 /// All three groups.
 pub const ALL: [GroupId; 3] = [A, B, C];
 
-/// A value in a failure is cut to its last characters, this many.
+/// A failure message shows at most this many characters of a value, taken from its end.
 const SHOWN_MAX: usize = 40;
 
 /// The service of one test. Ends with [`Lab::end`].
@@ -211,9 +211,9 @@ fn describe(call: &str, key: &str) -> String {
     format!("{call}({key:?}) of shard {}", shard_of(key))
 }
 
-/// Names the substring that is missing from `found`, or extra in it, if that is the only
-/// difference. The value does not show the reason: a substring is missing both after a lost write
-/// and in a stale read.
+/// If `found` differs from `expected` only by one missing or extra substring, returns a text that
+/// names that substring. The text gives no reason, because a lost write and a stale read both
+/// result in a missing substring.
 fn difference(found: &str, expected: &str) -> String {
     let extra_piece = |long: &str, short: &str| {
         let same = long.bytes().zip(short.bytes()).take_while(|(a, b)| a == b).count();
@@ -235,8 +235,8 @@ fn shown(value: &str) -> String {
     }
 }
 
-/// The keys `0`, `1` and so on, with the values that they must have. Each of the first ten keys is
-/// in another shard.
+/// The keys `0`, `1` and so on, with the values that they must have. The first ten keys are in ten
+/// different shards.
 pub struct Data<'a> {
     client: Client<'a>,
     pub(super) values: Vec<String>,
@@ -291,8 +291,9 @@ impl<'a> Data<'a> {
         }
     }
 
-    /// Checks that group A serves exactly its own keys to clerks that believe that it owns all
-    /// shards. Those clerks ask a second controller, which knows only group A.
+    /// Checks that group A serves the keys that it owns in `config`, and refuses all other keys. To
+    /// make clerks send every key to group A, the check starts a second controller in which only
+    /// group A has joined.
     #[track_caller]
     pub fn check_rejection(&self, config: &Config) {
         let lab = self.client.lab;

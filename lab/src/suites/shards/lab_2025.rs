@@ -23,12 +23,13 @@ pub const FIRST: GroupId = 1;
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(200);
 
-/// In real time, clients race without a pause as in the course, but only in bursts. Otherwise they
-/// would keep a core busy for up to a minute. A burst begins this often, and lasts this long.
+/// The period and the length of a burst of calls. In real time, racing clients make calls without a
+/// pause, as in the course, but only during bursts. Otherwise they would keep a core busy for up to
+/// a minute.
 const BURST_EVERY_MS: u128 = 100;
 const BURST_MS: u128 = 20;
 
-/// The name of a key. Ten keys in a row are in ten shards.
+/// The name of key number `key`. Any ten consecutive keys are in ten different shards.
 fn name_of(key: usize) -> String {
     format!("{}k{key}", key % SHARDS)
 }
@@ -199,9 +200,10 @@ impl Lab {
 
     /// The configuration after `config` in which `group` has joined, or has left if it was a member.
     ///
-    /// Unless the service divides the shards itself, group `g` claims every `g`th shard, and the
-    /// highest claim wins. So few shards move, and each of up to ten groups owns one. The shards are
-    /// not balanced, because that is the task of 4A.
+    /// Unless the service assigns the shards itself, shard `s` goes to the highest group id that
+    /// divides `s + 1`, or else to the lowest group. With this rule a change moves few shards, and
+    /// each of up to ten groups owns at least one. The shards are not balanced, because that is the
+    /// task of 4A.
     pub fn toggled(&self, config: &Config, group: GroupId) -> Config {
         let mut groups = config.groups.clone();
         if groups.remove(&group).is_none() {
@@ -224,7 +226,8 @@ impl Lab {
         group
     }
 
-    /// Lets `group` join, or leave if it is a member, through a new controller that has no rival.
+    /// Makes `group` join the configuration, or leave it if it is a member. A new controller makes
+    /// the change, and no other controller competes with it.
     #[track_caller]
     pub fn toggle(&self, group: GroupId) {
         self.toggle_as(self.new_client(), group);
@@ -261,9 +264,10 @@ impl Lab {
         }
     }
 
-    /// Runs `meanwhile` while `clients` clients race for the next version of a key. On each beat they
-    /// turn to a key of the next shard. In real time the race lasts at least the course's `time`.
-    /// Then checks all keys.
+    /// Runs `meanwhile` while `clients` clients compete to put the next version of the same key. At
+    /// regular intervals, all clients switch to a key in the next shard. In real time the race
+    /// lasts at least `time`, which is its duration in the course's test. Afterwards all keys are
+    /// checked.
     pub(super) fn race_during(&self, clients: usize, time: Duration, meanwhile: impl FnOnce()) {
         let done = &AtomicBool::new(false);
         let certain = &AtomicU64::new(0);
@@ -298,7 +302,8 @@ impl Lab {
             }
         });
 
-        // These gets are also the witnesses of the puts that no get has seen yet.
+        // These gets also enter the history, so that the linearizability check covers the last
+        // puts, which no get has observed yet.
         let mut client = self.client();
         let version_in = |shard| client.get(&format!("{shard}race")).unwrap_or_default().1;
         let versions: u64 = (0..SHARDS).map(version_in).sum();
@@ -326,7 +331,8 @@ fn await_burst() -> usize {
     burst + 1
 }
 
-/// Checks that a controller that reports its results has reported `expected` for the change `what`.
+/// Checks that the configuration change `what` had the `expected` result. The check is skipped for
+/// a controller that does not report results.
 #[track_caller]
 pub(super) fn check_result(result: ChangeResult, expected: ChangeResult, what: &str) {
     assert!(
@@ -371,7 +377,8 @@ impl Client<'_> {
         self.lab.fail(&format!("{call} found {what}, not what was put as version {version}"));
     }
 
-    /// Puts a key that has this version, and that no other client writes. So the put must take effect.
+    /// Puts `key`, whose current version is `version`. No other client writes the key, so the put
+    /// must take effect.
     pub(crate) fn put_uncontended(&mut self, key: &str, value: &str, version: u64) {
         if let Err(error @ (PutError::Version | PutError::NoKey)) = self.put(key, value, version) {
             self.lab.fail(&format!("Put({key:?}) at the key's version {version}: {error:?}"));

@@ -33,8 +33,8 @@ fn check(admin: &mut Admin<'_>, groups: &[GroupId]) -> Config {
     config
 }
 
-/// Makes one join or leave, and [`check`]s that it leads to `groups`. It must make one new
-/// configuration, with the fewest moves.
+/// Makes one join or leave, and [`check`]s that the resulting configuration has exactly `groups`.
+/// The change must create exactly one new configuration, and must move as few shards as possible.
 #[track_caller]
 fn step<'a>(
     admin: &mut Admin<'a>,
@@ -48,7 +48,8 @@ fn step<'a>(
     check_is_next(&before, &after);
     let Some(share) = SHARDS.checked_div(groups.len()) else { return after };
 
-    // Each group can keep its share, and the remainder lets some groups keep one shard more.
+    // Compute the minimum number of moves. Each group can keep up to `share` of its shards. If the
+    // shards do not divide evenly, as many groups as the remainder can keep one more.
     let counts = || groups.iter().map(|&group| count_shards(&before, group));
     let kept_within_share: usize = counts().map(|count| count.min(share)).sum();
     let kept_beyond = counts().filter(|&count| count > share).count().min(SHARDS % groups.len());
@@ -109,8 +110,8 @@ fn concurrently(lab: &Lab, groups: &[GroupId], work: fn(&mut Admin<'_>, GroupId)
     });
 }
 
-/// `TestBasic`: joins and leaves, old configurations across restarts, moves, concurrent changes,
-/// fewest moves.
+/// `TestBasic`: tests joins and leaves, queries of old configurations across restarts, explicit
+/// shard moves, and concurrent changes. Also checks that a change moves as few shards as possible.
 pub fn controller_basic_4a(shards: Shards) {
     let lab = &Lab::controller(shards, "(4A): leave, join, historical queries, move", true);
     let admin = &mut lab.admin();
@@ -204,8 +205,9 @@ pub fn controller_minimal_again_4a(shards: Shards) {
     lab.end();
 }
 
-/// A scene that the course does not have: groups join and leave in a random order, on a network that
-/// loses messages. 4B needs a controller that applies a repeated change once.
+/// An additional test that the course does not have. Groups join and leave in a random order, on a
+/// network that loses messages. Lab 4B relies on the controller to apply a retried change only
+/// once.
 pub fn controller_unreliable_4a(shards: Shards) {
     const CHANGES: usize = 60;
     const GROUP_MAX: GroupId = 7;

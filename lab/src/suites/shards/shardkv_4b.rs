@@ -1,4 +1,5 @@
-//! Lab 4B, with both challenges: groups serve the shards that the controller gives them.
+//! Lab 4B, including the course's two optional challenge exercises. Replica groups serve the shards
+//! that the controller assigns to them.
 //!
 //! Every test ends with a check that its whole history is linearizable.
 
@@ -24,7 +25,8 @@ fn begin(lab: &Lab, keys: usize, len: usize) -> (Admin<'_>, Data<'_>) {
     (admin, Data::put(lab, keys, len))
 }
 
-/// The pause after each call of a client: a longer one in virtual time, and otherwise the course's.
+/// The pause after each call of a client. In real time it is the course's value, and in virtual
+/// time it is longer, to limit the number of calls.
 fn pause_ms(in_virtual_time: u64, in_real_time: u64) -> Duration {
     Duration::from_millis(by_time(in_virtual_time, in_real_time))
 }
@@ -90,7 +92,8 @@ pub fn join_leave_4b(shards: Shards) {
     lab.end();
 }
 
-/// `TestSnapshot`: shards that have moved survive the crash of all groups, in snapshots.
+/// `TestSnapshot`: snapshots include the shards that have migrated, so those shards survive the
+/// crash of all groups.
 pub fn snapshot_4b(shards: Shards) {
     let lab = &Lab::new(shards, "(4B): snapshots, join, and leave", true, Some(1000));
     let (mut admin, mut data) = begin(lab, 30, 20);
@@ -333,8 +336,9 @@ pub fn repeat_after_move_4b(shards: Shards) {
     lab.end();
 }
 
-/// A scene that the course does not have: the messages of one move arrive again. They do so after
-/// that move, after the shards have moved back, and while the same move is due once more.
+/// An additional test that the course does not have. It captures the messages of one shard
+/// migration, and delivers them again at three points: after that migration, after the shards have
+/// moved back, and while the same shards are about to migrate a second time.
 pub fn late_handover_4b(shards: Shards) {
     let lab = &Lab::new(shards, "(4B, scene): late messages of a move", true, None);
     let (mut admin, mut data) = begin(lab, 10, 5);
@@ -344,7 +348,8 @@ pub fn late_handover_4b(shards: Shards) {
         admin.await_moves();
         data.check_and_append();
     });
-    // A move's messages come to a group from the other group, or from the controller.
+    // Keep only the messages of the migration. A group receives those from outside: from the other
+    // group, or from the controller.
     let comes_from_outside = |request: &Overheard, group| {
         let servers = lab.servers_of(group);
         servers.contains(&request.to) && !servers.contains(&request.from)

@@ -1,7 +1,8 @@
 //! Lab 5A of 2025: a controller that does not fail moves shards between groups.
 //!
 //! Every test of lab 5 ends with a check that its whole history is linearizable. In virtual time,
-//! clerks race only as long as groups join and leave; in real time they go on for the course's time.
+//! clerks race only as long as groups join and leave; in real time they race for as long as in the
+//! course's tests.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
@@ -49,7 +50,8 @@ pub fn delete_basic_5a(shards: StoredShards) {
     const GROWTH_MAX: u64 = 5000;
     let lab = Lab::with(shards, "(5A): delete", true, Some(2000), VALUE_BYTES);
     let stored = |groups: &[GroupId]| -> u64 {
-        // The puts cause new snapshots, and the followers learn of them with the next heartbeat.
+        // Write enough to trigger new snapshots. Then wait for a heartbeat, so that the followers
+        // apply the last puts too.
         (0..2).for_each(|_| lab.put_all());
         sleep(SECOND);
         let sizes: Vec<_> = groups.iter().map(|&group| lab.group(group).snapshot_size()).collect();
@@ -128,7 +130,9 @@ pub fn progress_join_5a(shards: StoredShards) {
     let stays = |&key: &usize| owner_of(&before, key) == owner_of(&after, key);
     let (mut keys, moving): (Vec<_>, Vec<_>) = lab.keys().partition(stays);
     if !rt::is_virtual() {
-        // Gets without a pause would mostly count the groups that no move concerns.
+        // Read only from the groups that give up shards. In real time the gets run without a pause,
+        // so the count of completed gets would otherwise be dominated by groups that no migration
+        // affects.
         let donors: Vec<_> = moving.iter().map(|&key| owner_of(&before, key)).collect();
         keys.retain(|&key| donors.contains(&owner_of(&before, key)));
     }
@@ -164,8 +168,9 @@ pub fn progress_join_5a(shards: StoredShards) {
 fn many_join_leave(shards: StoredShards, name: &'static str, reliable: bool) {
     let lab = Lab::new(shards, name, reliable);
     let joined = lab.join_new(MANY_GROUPS);
-    // With lost messages, a silence does not show that a call is blocked. In real time the check
-    // waits for the keys that must be served, so it can go on losing messages.
+    // `check_shutdown` treats a call that has not returned for a while as blocked. Lost messages
+    // also delay calls, so make the network reliable in virtual time. In real time the check waits
+    // longer for the keys that must be served, so the network can stay unreliable.
     lab.root.set_reliable(reliable || rt::is_virtual());
     lab.check_shutdown(joined[0]);
     lab.root.set_reliable(reliable);

@@ -5,7 +5,8 @@ use super::stuck::{Change, supersede_controllers};
 use crate::harness::{ChangeResult, StoredShards};
 use crate::rt::{self, Instant, sleep};
 
-/// `TestJoinLeave5B`: a move waits for its old group, and for its new one.
+/// `TestJoinLeave5B`: a shard migration waits while its source group or its destination group is
+/// down, and then completes.
 pub fn join_leave_5b(shards: StoredShards) {
     let lab = Lab::new(shards, "(5B): join and leave while a group is down", true);
     let second = lab.new_group();
@@ -33,9 +34,9 @@ pub fn recover_ctrler_5b(shards: StoredShards) {
     lab.end();
 }
 
-/// A scene that the course does not have: the old group restarts from a snapshot in the middle of a
-/// move, and clients then put all keys. The controller has already read a shard, and waits for the
-/// new group.
+/// An additional test that the course does not have. The source group restarts from a snapshot in
+/// the middle of a migration, and clients then put all keys. At that point the controller has
+/// already read a shard from the source group, and is waiting for the destination group.
 pub fn restart_in_a_move_5b(shards: StoredShards) {
     let lab = &Lab::with(shards, "(5B, scene): a restart in a move", true, Some(1), 20);
     let group = lab.new_group();

@@ -26,11 +26,12 @@ pub fn partition_controller_join_5c(shards: StoredShards) {
     lab.end();
 }
 
-/// A scene that the course does not have: the steps of an old controller arrive late. Its tests cut
-/// a controller off, which loses its calls, so none of them ever arrives.
+/// An additional test that the course does not have: the migration requests of an old controller
+/// arrive late. The course's tests only disconnect a controller, which drops its requests, so they
+/// never arrive late.
 ///
-/// The steps arrive once after their own change, and once after the next change has undone it. The
-/// keys have newer versions by then.
+/// This test delivers the requests twice more: once after their own configuration change has
+/// finished, and once after the next change has undone it. The keys have newer versions by then.
 pub fn late_steps_5c(shards: StoredShards) {
     let lab = Lab::new(shards, "(5C, scene): late steps of an old controller", true);
     let group = lab.new_group();

@@ -19,7 +19,8 @@ pub(super) struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    /// Has a new controller begin to let `group` join or leave, and gives it two seconds for that.
+    /// Starts a new controller that makes `group` join or leave, and lets it work on that change
+    /// for two seconds.
     pub(super) fn begin(lab: &'a Lab, group: GroupId) -> Self {
         let next = lab.toggled(&lab.query(), group);
         let what = describe_change(&next, group);
@@ -72,10 +73,10 @@ impl<'a> Change<'a> {
     }
 }
 
-/// In each of `rounds`, a controller gets stuck in the join or the leave of a group, and is cut off.
-/// A new controller finishes the change, and the group leaves and is shut down. With `reconnects`,
-/// the old controller then comes back. Otherwise the old controllers come back after the last
-/// round, if at all.
+/// Runs `rounds` rounds. In each round, a controller gets stuck while it makes a group join or
+/// leave, and is then disconnected. A new controller finishes the change, and the group leaves and
+/// is shut down. If `reconnects` is set, the old controller is reconnected at the end of its round.
+/// Otherwise the old controllers are reconnected after the last round, if at all.
 pub(super) fn supersede_controllers(lab: &Lab, rounds: usize, reconnects: bool) {
     let mut cut_off = Vec::new();
     for round in 0..rounds {
