@@ -1,23 +1,26 @@
-//! Puts the files of a student's crate into the program, for `oarlock lab new`, `answer`, `show`
+//! Embeds the files of a student's crate in the executable, for `oarlock lab new`, `answer`, `show`
 //! and `grade`: the skeleton, the suites with their sources, and the answers.
 //!
-//! The folder `embedded` has links to those files. Cargo packs what a link points to, so the published
-//! package has them all as files of its own.
+//! The folder `embedded` has symbolic links to those files. `cargo package` follows the links, so
+//! the published package contains copies of the files.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-/// Files and folders of this package, each with its place in a student's crate.
+/// The files and folders to embed. Each pair is a path in this package, and the path that it gets
+/// in a student's crate.
 const PLACES: [(&str, &str); 5] = [
     ("embedded/skeleton", ""),
     ("embedded/answers", "answers"),
     ("LICENSE-APACHE", "suites/LICENSE-APACHE"),
     ("LICENSE-MIT", "suites/LICENSE-MIT"),
-    // Cargo keeps the versions of the crates that it needs, and drops the other entries.
+    // The workspace's lock file pins the student's dependencies. Cargo keeps the entries that the
+    // student's crate needs, and drops the others.
     ("embedded/workspace.lock", "Cargo.lock"),
 ];
 
-/// The crates of the suites, without `oarlock-`. Each has its sources and its manifest in `embedded`.
+/// The crates that make up the test suites, named without the prefix `oarlock-`. The sources and
+/// the manifest of each crate are in `embedded`.
 const CRATES: [&str; 2] = ["lab", "linearizability"];
 
 /// Each file's place in a student's crate, and its text.
@@ -44,7 +47,8 @@ fn main() -> io::Result<()> {
 /// an editor's, are left out unless they end in `.in`.
 fn add(source: &Path, place: &Path, files: &mut Files) -> io::Result<()> {
     if !source.is_dir() {
-        // The ending `.in` keeps cargo and git from obeying a file while it is in this repository.
+        // Strip the suffix `.in`. Files such as `Cargo.toml.in` have it so that cargo and git do
+        // not interpret them while they are in this repository.
         let place = place.to_string_lossy();
         files.push((place.strip_suffix(".in").unwrap_or(&place).to_owned(), read(source)?));
         return Ok(());

@@ -1,5 +1,5 @@
-//! Copies the answers for the tests, with all known mistakes planted behind switches. The answers
-//! themselves stay as a student should read them.
+//! Generates a copy of the answers for the tests. The copy contains all known mistakes, each behind
+//! a run-time switch. The original answers stay free of them, because students read those files.
 
 mod patches;
 mod shard_patches;

@@ -1,7 +1,9 @@
-//! The known mistakes, and some harmless habits, as changes to the text of the answers.
+//! Text patches that insert the known mistakes into a copy of the answers. Some patches insert
+//! unusual but correct behaviour instead, which the tests must accept.
 
-/// A file of `src`, a piece of its text, and what replaces that piece. In the replacement, `$` is
-/// the piece itself, and `made("Name")` tells whether that mistake is switched on.
+/// Each patch has three fields: a file in `src`, a piece of that file's text, and the replacement
+/// for the piece. In the replacement, `$` stands for the original piece, and `made("Name")` tells
+/// whether the mistake of that name is switched on.
 pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
     // Terms and timers.
     (
@@ -198,7 +200,8 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "let message = state.take_next_to_apply();",
         r#"if made("ReadsEntryInNextHold") && state.last_applied >= state.log.base_index { drop(state); state = self.0.state.lock(); state.last_applied = state.last_applied.max(state.log.base_index); if state.last_applied == state.commit_index { continue; } } $"#,
     ),
-    // All steps of a peer wait for one another without a lock, as those of an event loop do.
+    // Imitates a peer with an event loop: its steps run one at a time, but a step that waits for
+    // its turn holds no lock.
     ("raft/mod.rs", "appliable: Condvar,", "$ is_busy: Mutex<bool>, idle: Condvar,"),
     (
         "raft/mod.rs",

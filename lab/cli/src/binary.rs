@@ -11,12 +11,15 @@ use super::student::files::current_crate;
 
 /// The test target of the suites. The library of a student's crate has the same name.
 const TARGET: &str = "labs";
-/// In a checkout of Oarlock, [`TARGET`] forwards the tests of the services to this test target.
+/// A second test target, which exists only in a checkout of Oarlock. It has the tests that need
+/// more than Raft, and [`TARGET`] forwards those tests to it.
 const SERVICES_TARGET: &str = "service_labs";
-/// Selects both targets, and does not fail in a checkout that has only the first.
+/// A glob for `cargo test --test` that matches `labs` and `service_labs`. Unlike two explicit
+/// names, it also works in a checkout that has only `labs`.
 const TARGETS_OF_A_CHECKOUT: &str = "*labs";
-/// Names the executable of [`SERVICES_TARGET`]. Without it, each run would ask cargo for that executable, and would
-/// rebuild it if the sources changed in the meantime.
+/// The environment variable that holds the path of the executable of [`SERVICES_TARGET`]. Without
+/// it, each run would ask cargo for that executable, and would rebuild it if the sources changed in
+/// the meantime.
 const SERVICES_VARIABLE: &str = "OARLOCK_SERVICE_LABS";
 /// The feature that puts known mistakes into Raft.
 const MISTAKES: &str = "mistakes";
@@ -107,8 +110,9 @@ fn cargo_test(targets: &str) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(["test", "--test", targets, "--no-run"]);
 
-    // `cargo run` describes its package in these variables. The build script of `ring` watches them, so passing them
-    // on would rebuild it, and every crate above it.
+    // Remove the variables in which `cargo run` describes this package. The build script of `ring`
+    // reruns when they change, so passing them on would rebuild `ring` and every crate that depends
+    // on it.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

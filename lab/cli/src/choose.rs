@@ -14,7 +14,8 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// Whether this is one of 6A to 6C, which the crates of older versions lack.
+    /// Whether this part is 6A, 6B or 6C. A student's crate that an older version of Oarlock
+    /// created lacks those parts.
     pub(crate) fn is_of_lab_6(self) -> bool {
         self.lab == 6
     }
@@ -64,7 +65,8 @@ impl Test {
         self.short().rsplit('_').next()?.parse().ok()
     }
 
-    /// Whether the test runs on a Raft alone, and so on the one that `--raft` names.
+    /// Whether the test belongs to 2A to 2D. Those tests exercise only Raft, so `--raft` selects
+    /// the implementation that they run on.
     pub(crate) fn is_raft(&self) -> bool {
         self.part().is_some_and(|part| part.lab == 2 && part.letter.is_some())
     }

@@ -1,5 +1,5 @@
-//! The course's published figures: the time and the counts of its own solution for each test in
-//! 2022, and the limits that its pages suggest.
+//! The figures that the course has published. For each test, they are the running time and the
+//! counters of the course's own solution in 2022. The course's pages also suggest time limits.
 
 use super::output::Work;
 
@@ -15,7 +15,8 @@ pub(crate) struct CourseTest {
 pub(crate) enum Sample {
     /// The course's solution, as its pages show it.
     Course { seconds: f64, rpcs: u64, work: Option<Work> },
-    /// The mean of 50 runs of a student's solution, for a test that the course's sample leaves out.
+    /// The mean time of 50 runs of a student's solution. It is used for a test that is missing from
+    /// the course's sample output.
     Student { seconds: f64 },
 }
 
@@ -27,7 +28,7 @@ impl Sample {
     }
 }
 
-/// The test of this name, without modules, if the course has figures of it.
+/// The course's figures for the test `name`, if there are any. `name` has no module path.
 pub(crate) fn test(name: &str) -> Option<&'static CourseTest> {
     TESTS.iter().find(|test| test.name == name)
 }
@@ -40,7 +41,8 @@ pub(crate) struct CourseParts {
     pub(crate) parts: &'static [&'static str],
     /// The real time of the course's sample run.
     pub(crate) seconds: f64,
-    /// The limit that the course gives for a good solution, and remarks on the sample.
+    /// A text for the report: the time limit that the course suggests for a good solution, and
+    /// remarks on the course's sample output.
     pub(crate) guidance: &'static str,
 }
 

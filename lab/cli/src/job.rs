@@ -19,7 +19,8 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, wa
 use super::choose::Test;
 use super::output::Output;
 
-/// The size at which a file of a graded run, such as its log, ends the run.
+/// The size limit for each file that a graded run writes, such as its log. A run that exceeds it is
+/// killed.
 #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
 const GRADED_FILE_BYTES_MAX: u64 = 64 << 20;
 
@@ -79,10 +80,11 @@ pub(crate) struct RunSettings {
     pub(crate) limit: Duration,
     /// Start no more runs once one has failed.
     pub(crate) fail_fast: bool,
-    /// The seed of round 1; each further round takes the next one.
+    /// The seed of round 1. Each later round uses the previous round's seed plus one.
     pub(crate) first_seed: Option<u64>,
-    /// Set for graded runs: the processor time at which a run is killed. Unlike the real time, it
-    /// does not depend on the machine's load. A graded run inherits no `OARLOCK_` variable.
+    /// The processor time after which a run is killed. It is set only for graded runs. Unlike
+    /// wall-clock time, processor time does not depend on the machine's load. A graded run inherits
+    /// no `OARLOCK_` variable.
     pub(crate) graded_cpu_limit: Option<Duration>,
 }
 
@@ -133,19 +135,20 @@ impl RunSettings {
         }
     }
 
-    /// Settings for the tests of a student's crate, which write their pages beside the logs.
+    /// Settings for the tests of a student's crate, which write their HTML pages into the same
+    /// folder as the logs.
     pub(crate) fn for_student(binary: PathBuf, logs: PathBuf, limit: Duration) -> Self {
         let variables = vec![("OARLOCK_PAGE_DIR", logs.display().to_string())];
         Self { variables, ..Self::new(binary, logs, limit) }
     }
 
-    /// Runs `case` in round `round`. Returns `None` if `stop` is disconnected before the run has
-    /// ended.
+    /// Runs `case` in round `round`. Returns `None` if the run was cancelled, which the caller does
+    /// by dropping the sender of the channel `stop`.
     ///
     /// # Errors
     ///
-    /// If the process cannot be started or its log cannot be written. That says nothing about the
-    /// test.
+    /// If the process cannot be started or its log cannot be written. Such an error is not a
+    /// failure of the test.
     pub(crate) fn run(
         &self,
         case: &Case,
@@ -265,7 +268,8 @@ fn set_resource_limits(child: &Child, cpu_limit: Duration) {
     ];
     for (resource, soft, hard) in limits {
         let limit = Rlimit { current: Some(soft), maximum: Some(hard) };
-        // This fails only if the child has inherited a lower limit, which then holds.
+        // This fails only if the child has inherited a lower hard limit. That lower limit then
+        // stays in force.
         let _ = prlimit(Some(Pid::from_child(child)), resource, limit);
     }
 }
@@ -275,11 +279,13 @@ fn set_resource_limits(child: &Child, cpu_limit: Duration) {
 #[cfg(not(target_os = "linux"))]
 fn set_resource_limits(_child: &Child, _cpu_limit: Duration) {}
 
-/// The longest time that a thread of the process `pid` has waited for a processor, if Linux tells that.
+/// The time that process `pid` has spent waiting for a processor: the maximum over its threads.
+/// Zero if the system does not report it; only Linux does.
 fn time_without_processor(pid: Pid) -> Duration {
     let threads = fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero()));
     let wait_of = |thread: fs::DirEntry| {
-        // The second of its numbers is the time in a run queue.
+        // The second field of `schedstat` is the time that the thread has spent in a run queue, in
+        // nanoseconds.
         let statistics = fs::read_to_string(thread.path().join("schedstat")).ok()?;
         statistics.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
     };
@@ -332,8 +338,8 @@ fn keep(log: &Path, logs: &Path, name: &str, seed: Option<u64>) -> std::io::Resu
     unreachable!("there is always another number")
 }
 
-/// Waits for the child to end, and kills it after `limit` or when `stop` is disconnected. No
-/// process of its group is left.
+/// Waits for the child to exit. Kills it after `limit`, or when the sender of `stop` is dropped. In
+/// every case, the rest of the child's process group is killed too.
 fn wait(
     child: &mut Child,
     limit: Duration,
@@ -360,7 +366,8 @@ fn wait(
             recv(at(deadline)) -> _ => {}
         }
 
-        // A grade must not depend on what else the grader's machine does.
+        // Extend the deadline by the time that the run has spent waiting for a processor. A grade
+        // must not depend on the load of the grader's machine.
         if is_graded {
             deadline = began + limit + time_without_processor(pid);
         }
@@ -368,8 +375,8 @@ fn wait(
             break Waited::TimedOut;
         }
     };
-    // Even a child that has ended may have left processes, such as the workers of lab 1. It is not
-    // reaped yet, so its pid is still valid.
+    // Kill the process group even if the child has exited, because it may have left processes
+    // behind, such as the workers of lab 1. The child is not reaped yet, so its pid is still valid.
     kill_process_group(pid, Signal::KILL)?;
     thread.join().expect("the waiter does not panic");
     Ok((waited, child.wait()?))

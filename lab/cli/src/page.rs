@@ -15,8 +15,9 @@ use super::tally::{CaseTally, PartTally, Tally};
 /// The content of a cell without a figure.
 const NONE: &str = "–";
 
-/// Writes `text` between the file's lines `<!-- part -->` and `<!-- end of part -->`. Without such
-/// lines, `text` replaces the whole file.
+/// Replaces the text between the lines `<!-- part -->` and `<!-- end of part -->` of `file` with
+/// `text`, where `part` stands for the given name. If the file has no such lines, `text` replaces
+/// the whole file.
 pub(crate) fn write_part(file: &Path, part: &str, text: &str) -> anyhow::Result<()> {
     let before = fs::read_to_string(file).unwrap_or_default();
     let page = with_part(&before, part, text).unwrap_or_else(|| text.to_owned());
@@ -135,7 +136,8 @@ fn total(part: &PartTally) -> String {
     row(&cells)
 }
 
-/// Lists under `heading` the cases for which `runs` is above 0. `None` if there are none.
+/// Lists under `heading` each case for which the function `runs` returns a count above 0. Returns
+/// `None` if there is no such case.
 fn listed(tally: &Tally, heading: &str, runs: fn(&CaseTally) -> u32) -> Option<String> {
     let cases = tally.cases.iter().zip(&tally.by_case);
     let lines: Vec<String> = cases
@@ -149,8 +151,9 @@ fn listed(tally: &Tally, heading: &str, runs: fn(&CaseTally) -> u32) -> Option<S
     (!lines.is_empty()).then(|| format!("\n{heading}:\n\n{}\n", lines.join("\n")))
 }
 
-/// The table of the tests for which the course has figures, on the first persister. The summary on
-/// standard output has our figures for all tests.
+/// The table that compares our figures with the course's. It has only the tests for which the
+/// course has published figures, and only the runs with the first selected persister. The summary
+/// on standard output has our figures for all tests.
 fn comparison_with_course(tally: &Tally) -> String {
     let Some(persister) = tally.cases.first().map(|case| case.persister) else {
         return String::new();

@@ -145,7 +145,8 @@ impl Args {
         self.files.check()
     }
 
-    /// Refuses a test that would pass on Oarlock's Raft although another Raft was asked for.
+    /// If `--raft` selects another implementation, fails for a selected test that ignores the flag.
+    /// Such a test would run on Oarlock's Raft, and its success would be misleading.
     fn check_raft_is_used(&self, tests: &[Test]) -> anyhow::Result<()> {
         let raft = self.raft.clone().or_else(|| std::env::var("OARLOCK_RAFT").ok());
         let Some(raft) = raft.filter(|raft| raft != "oarlock") else { return Ok(()) };
@@ -182,7 +183,7 @@ impl Args {
         .collect()
     }
 
-    /// How the command that repeats a failed run differs from the default.
+    /// Collects the flags and environment variables that a user must add to reproduce a failed run.
     fn repetition(&self) -> Repetition {
         let named = [
             ("raft", self.raft.as_ref()),

@@ -14,7 +14,7 @@ struct State {
     /// The current round, from 1.
     round: u32,
     rounds: u32,
-    /// The cases that this round has yet to start, the longest last.
+    /// The cases that have not yet started in this round, sorted so that the longest case is last.
     left: Vec<usize>,
     closed: bool,
 }

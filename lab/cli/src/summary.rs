@@ -34,7 +34,8 @@ pub(crate) fn failure_message(case: &Case, round: u32, run: &Run) -> Option<Stri
     Some(format!("FAILED {name} ({persister}, run {round}, {seconds:.1} s): {why}{files}"))
 }
 
-/// What the command that repeats a run needs, besides the test, its persister and its seed.
+/// The extra flags and environment variables in the command that reproduces a run. The command
+/// always names the test, its persister and its seed.
 pub(crate) struct Repetition {
     /// Assignments to environment variables, each followed by a space.
     pub(crate) variables: String,

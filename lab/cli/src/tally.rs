@@ -219,7 +219,8 @@ pub(crate) mod tests {
     fn a_whole_run_of_a_part_passes_if_every_test_does() {
         let cases = ["raft_2a::x_2a", "raft_2a::y_2a", "raft_2b::z_2b"];
         let mut tally = Tally::new(cases.map(|name| case(name, Persister::Disk)).to_vec());
-        // By case: the rounds that passed; x fails the second, and y has not run the fourth.
+        // Each pair is a case and the rounds in which it passed. Test x fails in round 2, and test
+        // y has not run in round 4.
         for (case, rounds) in [(0, &[1, 3, 4][..]), (1, &[1, 2, 3]), (2, &[1])] {
             for &round in rounds {
                 tally.add(ScheduledRun { case, round }, &passed(f64::from(round), 1, RAFT, 0));

@@ -15,8 +15,9 @@ use crate::raft::Raft;
 /// may be a leader that is cut off, or a new leader may have replaced the request's entry.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// The handlers that wait for their requests, by clerk and number. They are not kept by index,
-/// because another leader may put another request at the same index.
+/// The channels of the handlers that are waiting for their requests to be applied. The key is the
+/// clerk's id and the request's number. The log index would not do as a key, because another leader
+/// may put a different request at the same index.
 type Waiters = BTreeMap<(u64, u64), Sender<String>>;
 
 /// A handle on one server.

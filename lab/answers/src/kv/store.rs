@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::request::{Operation, Request};
 
-/// The data, and the sessions. A snapshot holds both: without the sessions, a restarted server would
-/// apply a repeated write again.
+/// The key-value data, and the table that deduplicates the clerks' writes. A snapshot holds both.
+/// Without the table, a restarted server would apply a retried write again.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Store {
     data: BTreeMap<String, String>,

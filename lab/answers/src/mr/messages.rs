@@ -1,6 +1,7 @@
-//! The one call of a worker: it tells which task it has done, and gets the next.
+//! The worker's only RPC: the worker reports which task it has finished, and gets its next task.
 //!
-//! Each call has a connection of its own, and each side ends its message by closing its half.
+//! Each call uses a new connection. Each side marks the end of its message by shutting down its
+//! writing half of the connection.
 
 use std::io::{self, Read, Write};
 use std::net::Shutdown;

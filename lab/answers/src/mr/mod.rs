@@ -1,7 +1,8 @@
 //! MapReduce (lab 1): a coordinator that hands out tasks, and workers that share its folder.
 //!
 //! A task that is not done in ten seconds is handed out again, so two workers may do the same task.
-//! That does no harm, because both produce the same files, and a file appears by a rename.
+//! That does no harm, because both produce the same files, and each file is put in place by an
+//! atomic rename.
 
 mod coordinator;
 mod messages;

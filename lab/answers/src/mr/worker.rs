@@ -34,7 +34,8 @@ fn ask(socket: &Path, done: Option<usize>) -> io::Result<Option<Task>> {
 fn map(application: LabApplication, task: usize, file: &str, n_reduce: usize) -> io::Result<()> {
     let mut partitions = vec![Pairs::new(); n_reduce];
     for (key, value) in (application.map)(file, &fs::read_to_string(file)?) {
-        // A new `DefaultHasher` is the same in all workers, unlike that of a `HashMap`.
+        // All workers must map a key to the same partition. A new `DefaultHasher` hashes
+        // identically in every process, whereas the hasher of a `HashMap` is seeded at random.
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
         partitions[hasher.finish() as usize % n_reduce].push((key, value));

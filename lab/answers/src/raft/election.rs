@@ -33,7 +33,8 @@ impl State {
     pub(super) fn request_vote(&mut self, args: RequestVote) -> RequestVoteReply {
         self.observe_term(args.term);
         let is_free = self.voted_for.is_none_or(|candidate| candidate == args.candidate);
-        // The last terms decide. The lengths count only if those are equal.
+        // The log whose last entry has the higher term is more up to date. The lengths matter only
+        // if the last terms are equal.
         let theirs = (args.last_log_term, args.last_log_index);
         let is_up_to_date = theirs >= (self.log.last_term(), self.log.last_index());
 

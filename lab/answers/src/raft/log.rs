@@ -1,5 +1,5 @@
-//! The log. Only this file knows where an index lies in the vector, so snapshots change nothing
-//! elsewhere.
+//! The log. Only this file maps log indexes to positions in the vector of entries. So the other
+//! files need not know that a snapshot has removed the beginning of the log.
 
 use oarlock_lab::{Index, Term};
 use serde::{Deserialize, Serialize};
@@ -50,8 +50,9 @@ impl Log {
         self.entries.truncate(self.position(index));
     }
 
-    /// Makes the given entry the base. The entries after it stay only if the log has that very
-    /// entry (Figure 13, steps 6 and 7).
+    /// Makes the entry with this index and term the new base, and discards the log up to it. The
+    /// later entries are kept only if the log contains an entry with the same index and term
+    /// (Figure 13, steps 6 and 7).
     pub(super) fn rebase(&mut self, index: Index, term: Term) {
         let has_base = self.term_at(index) == Some(term);
         self.entries = if has_base { self.from(index + 1).to_vec() } else { Vec::new() };

@@ -78,7 +78,8 @@ impl State {
             return;
         }
         if reply.success {
-            // The log may have grown since the request, so count from the request.
+            // Compute the match index from the request. The end of the log would be wrong, because
+            // the log may have grown since the request was sent.
             return self.note_match(peer, args.prev_log_index + args.entries.len() as Index);
         }
         // A delayed rejection must not move the next index below what is known to match.
@@ -123,7 +124,8 @@ impl State {
         let last_new = prev + args.entries.len() as Index;
         let mut has_changed = false;
         for (index, entry) in (prev + 1..).zip(args.entries) {
-            // An entry that matches stays, and so do those after it: this request may be an old one.
+            // Truncate only at a conflict. This request may be a delayed one, and must not remove
+            // entries that a newer request has appended.
             if index > self.log.base_index && self.log.term_at(index) != Some(entry.term) {
                 self.log.truncate(index);
                 self.log.push(entry);
@@ -140,7 +142,8 @@ impl State {
     }
 
     /// The index from which the leader should resend, if its log differs from this one at `prev`.
-    /// It goes back by a whole term, not by one entry.
+    /// The result skips back over all entries of the conflicting term, so that the leader does not
+    /// need one round trip for each entry.
     fn first_to_try(&self, prev: Index) -> Index {
         let Some(conflict) = self.log.term_at(prev) else { return self.log.last_index() + 1 };
         let is_of_conflict = |&index: &Index| self.log.term_at(index) == Some(conflict);

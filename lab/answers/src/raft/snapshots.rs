@@ -8,7 +8,8 @@ use super::state::State;
 impl State {
     /// Replaces the log up to `index` with the service's snapshot.
     pub(super) fn compact(&mut self, index: Index, snapshot: Vec<u8>) {
-        // A newer snapshot of the leader may have arrived while the service made this one.
+        // Ignore the snapshot if the log no longer has `index`. A newer snapshot from the leader
+        // may have arrived while the service was creating this one.
         if let Some(term) = self.log.term_at(index) {
             self.save_snapshot(index, term, snapshot);
         }
@@ -19,7 +20,8 @@ impl State {
         // An old snapshot would take the service back in time.
         if self.accept_leader(args.term) && index > self.commit_index {
             self.save_snapshot(index, args.last_included_term, args.data);
-            // The applier finds that it is behind the base, and sends the snapshot.
+            // The applier thread will notice that the log now begins after its last applied entry,
+            // and will send the snapshot to the service.
             self.commit_index = index;
         }
         InstallSnapshotReply { term: self.current_term }

@@ -9,8 +9,9 @@ use oarlock_lab::{ApplyMsg, Index, Inspection, Persister, Role, Term, decode, en
 
 use super::log::Log;
 
-/// A follower that hears no leader for a random time of this range campaigns. It is several
-/// heartbeats long, and short enough for many elections in the five seconds that the labs allow.
+/// The range of the random election time-out. A follower campaigns if it hears from no leader for
+/// that long. The time-out spans several heartbeats, but is short enough for many elections within
+/// the five seconds that the labs allow.
 const ELECTION_TIMEOUT_MS: Range<u64> = 400..800;
 
 pub(super) struct State {
@@ -36,8 +37,9 @@ pub(super) struct State {
 pub(super) struct Progress {
     pub(super) next_index: Index,
     pub(super) match_index: Index,
-    /// The peer has not answered the last message. New entries then wait for the answer or the next
-    /// heartbeat, so that the same entries are not sent again and again.
+    /// Whether the leader is still waiting for the peer's reply to the last message. While it is,
+    /// new entries are not sent until the reply arrives or the next heartbeat is due. That avoids
+    /// sending the same entries again and again.
     pub(super) is_awaited: bool,
     pub(super) heartbeat_at: Instant,
 }
@@ -110,8 +112,8 @@ impl State {
         true
     }
 
-    /// Takes note of a reply's term. Returns whether the peer still has the role and the term in
-    /// which it sent the request; otherwise the reply means nothing.
+    /// Steps down if the reply has a newer term. Returns whether this peer still has the role and
+    /// the term in which it sent the request. If not, the caller must ignore the reply.
     pub(super) fn accept_reply(
         &mut self,
         role: Role,
@@ -155,7 +157,8 @@ impl State {
     }
 }
 
-/// Drawn anew each time, so that two peers do not split the votes again and again (section 5.2).
+/// Draws a new random time-out for each election, so that two peers do not split the votes again
+/// and again (section 5.2).
 fn election_timeout() -> Duration {
     Duration::from_millis(rt::random(ELECTION_TIMEOUT_MS))
 }

@@ -43,7 +43,8 @@ impl Caller {
         None
     }
 
-    /// Whether an attempt since the last call of this method may have taken effect unanswered.
+    /// Returns whether any attempt since the last call of this method got no answer, and so may
+    /// have taken effect. Resets that flag.
     pub fn take_doubt(&mut self) -> bool {
         std::mem::take(&mut self.is_in_doubt)
     }

@@ -8,7 +8,8 @@ use oarlock_lab::{End, LabMachine, LabRaft, LabRsm, Persister, Term};
 use super::replica::{Machine, Replica};
 use crate::raft::Raft;
 
-/// Raft does not announce a new term, so a caller that waits polls at this interval.
+/// Raft does not notify the service of a new term. So a caller that waits for its command polls
+/// Raft's term at this interval.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl<M: LabMachine> Machine for M {
@@ -46,8 +47,8 @@ impl<M: LabMachine> LabRsm<M> for Replica<M> {
     }
 }
 
-/// Waits for an answer while `raft` leads `term`. Watching the entry's index would not do, because
-/// the next leader's log may never grow that far.
+/// Waits for a value on `answer` as long as `raft` is the leader of `term`. Waiting until the
+/// entry's index is applied would not work, because the next leader's log may never grow that far.
 fn wait_in_term<T>(raft: &Raft, term: Term, answer: &Receiver<T>) -> Option<T> {
     while raft.get_state() == (term, true) {
         if let Ok(output) = answer.recv_timeout(LOOK_EVERY) {

@@ -43,8 +43,9 @@ pub struct Replica<M: Machine> {
 
 struct State<M: Machine> {
     machine: M,
-    /// The threads that wait for their commands, by the random ticket that each entry carries. They
-    /// are not kept by index, because another leader may put another command at the same index.
+    /// The channels of the threads that are waiting for their commands to be applied. The key is a
+    /// random number, the *ticket*, which is also stored in the command's log entry. The log index
+    /// would not do as a key, because another leader may put a different command at the same index.
     waiters: BTreeMap<u64, Sender<M::Output>>,
 }
 
@@ -87,7 +88,8 @@ impl<M: Machine> Replica<M> {
         self.submit_with(command, |_, answer| answer.recv_timeout(PATIENCE).ok())
     }
 
-    /// Puts `command` into the log. `wait` gets the entry's term, and the channel for its output.
+    /// Puts `command` into the log, and calls `wait` to wait for the result. `wait` gets the term
+    /// of the new entry, and the channel on which the command's output arrives.
     pub(super) fn submit_with(
         &self,
         command: M::Command,

@@ -36,7 +36,8 @@ impl Clerk {
         let mut is_repeat = false;
         loop {
             match self.servers[self.leader].call(request).flatten() {
-                // Even a server that has refused the put may have left it in the log.
+                // An earlier attempt may have taken effect even if the server refused it, because a
+                // deposed leader may have left the put in the log.
                 Some(Err(PutError::Version)) if is_repeat => return Err(PutError::Maybe),
                 Some(reply) => return reply,
                 None => is_repeat = true,

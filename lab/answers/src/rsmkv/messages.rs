@@ -9,7 +9,8 @@ pub(super) enum Request {
     Put { key: String, value: String, version: u64 },
 }
 
-/// What a get has found, or the result of a put, which finds nothing.
+/// The reply to a request. For a get, `Ok` holds the key's value and version, if the key exists.
+/// For a successful put, it is `Ok(None)`.
 pub(super) type Reply = Result<Option<(String, u64)>, PutError>;
 
 impl Rpc for Request {

@@ -1,6 +1,7 @@
 //! Versioned puts on the replicated state machine (6B and 6C, which are 4B and 4C of 2025).
 //!
-//! A repeated put finds another version and does nothing, so the servers keep no record of clerks.
+//! A put that has taken effect has raised the key's version, so a retry of that put is refused. The
+//! servers therefore need no deduplication table.
 
 mod clerk;
 mod messages;

@@ -12,7 +12,9 @@ pub(super) fn balance(config: &mut Config) {
     groups.sort_by_key(|group| Reverse(owners.iter().filter(|owner| *owner == group).count()));
     let share = |rank| SHARDS / groups.len() + usize::from(rank < SHARDS % groups.len());
 
-    // A group has a seat for each shard of its share. A shard stays if its owner has a seat left.
+    // `seats` lists each group once for every shard that it should own. A shard stays with its
+    // owner if the owner is still in that list, and uses up one entry. The other shards get the
+    // remaining entries.
     let mut seats: Vec<GroupId> =
         groups.iter().enumerate().flat_map(|(rank, &group)| vec![group; share(rank)]).collect();
     let mut homeless = Vec::new();

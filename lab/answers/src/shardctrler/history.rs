@@ -1,4 +1,5 @@
-//! The state machine, and the request that is both a call and a command of the log.
+//! The controller's state machine, and its request type. A request is both the argument of the RPC
+//! and the command in Raft's log.
 
 use std::collections::BTreeMap;
 

@@ -6,8 +6,9 @@ use super::history::{History, Request};
 use crate::raft::Raft;
 use crate::rsm::Replica;
 
-/// The lab asks for no snapshots. But the groups' queries fill the log, and Raft encodes all of it
-/// for each new entry.
+/// The size of the Raft state at which the controller takes a snapshot. The lab does not require
+/// snapshots here. But the groups' queries keep growing the log, and Raft encodes the whole log
+/// each time it persists a new entry.
 const RAFT_STATE_BYTES_MAX: usize = 1000;
 
 /// A handle on one server.

@@ -16,7 +16,8 @@ pub struct Clerk {
     directory: Directory,
     /// The last configuration that the clerk has seen.
     config: Config,
-    /// The groups that the clerk has called. Each caller remembers its group's leader.
+    /// A `Caller` for each group that the clerk has contacted. The `Caller` remembers which server
+    /// leads that group.
     callers: BTreeMap<GroupId, Caller>,
 }
 
@@ -44,7 +45,8 @@ impl LabGroupClerk for Clerk {
 }
 
 impl Clerk {
-    /// Returns the reply, and whether an earlier attempt may have taken effect, at any group.
+    /// Sends `request` to the group that owns `key`, and retries until it gets a reply. Also
+    /// returns whether an earlier attempt, at this group or another, may have taken effect.
     fn request(&mut self, key: &str, request: &Request) -> (Reply, bool) {
         let mut is_in_doubt = false;
         loop {

@@ -1,7 +1,9 @@
-//! The controller. All its state is in two keys of the store.
+//! The shard controller. All its state is in two keys of the store: one holds the current
+//! configuration, and the other holds the next.
 //!
-//! Each configuration is put once under each key, so a key's version is the number of its
-//! configuration. A put of a controller that comes second therefore fails, and need not be checked.
+//! Each configuration is written once to each of the two keys, so a key's version equals the number
+//! of the configuration in it. If two controllers write the same number, the second put fails the
+//! version check. That failure is harmless, so the controller does not look at the result.
 
 use oarlock_lab::{Config, Directory, End, LabStoredController, LabVersionedClerk, SHARDS, trace};
 
@@ -34,7 +36,8 @@ impl LabStoredController for Controller {
     }
 
     fn change_to(&mut self, next: Config) {
-        // A number must not be taken before the moves of the one before it are done.
+        // Begin the change only if it directly follows the current configuration. That ensures that
+        // the shard migrations of the previous change have finished.
         if next.num == self.query().num + 1 {
             self.save(NEXT, &next);
             self.recover();
@@ -86,8 +89,9 @@ impl Controller {
         Some(())
     }
 
-    /// Repeats a step until it is answered, or until configuration `num` is current. In that case
-    /// the group may have left, and be down for ever.
+    /// Sends one step of a migration to `group`, and retries until the group replies. Gives up with
+    /// `None` if configuration `num` has become current. Another controller has then finished the
+    /// change, and the group may have left and shut down for good.
     fn insist(&mut self, group: &mut Caller, num: u64, request: &Request) -> Option<Reply> {
         loop {
             if let Some(reply) = group.try_each(request) {

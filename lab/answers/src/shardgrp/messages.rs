@@ -42,7 +42,8 @@ pub(super) enum Reply {
     /// The group does not serve the key's shard.
     WrongGroup,
     Frozen(Keys),
-    /// The step has been made, now or earlier. After a freeze it means that the whole move is over.
+    /// The migration step has been carried out, by this request or by an earlier one. As the reply
+    /// to a freeze, it means that the shard's whole migration has already finished.
     Done,
 }
 

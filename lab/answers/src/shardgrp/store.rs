@@ -16,7 +16,8 @@ enum Status {
 
 #[derive(Default, Serialize, Deserialize)]
 struct Shard {
-    /// The highest configuration of any step so far. It stays when the keys are deleted.
+    /// The highest configuration number in any migration step for this shard so far. Steps with a
+    /// lower number are ignored. The number is kept when the shard's keys are deleted.
     fence: u64,
     status: Status,
     keys: Keys,

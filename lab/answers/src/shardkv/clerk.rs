@@ -16,7 +16,8 @@ pub struct Clerk {
     directory: Directory,
     /// The last configuration that the clerk has seen.
     config: Config,
-    /// The groups that the clerk has called. Each caller remembers its group's leader.
+    /// A `Caller` for each group that the clerk has contacted. The `Caller` remembers which server
+    /// leads that group.
     callers: BTreeMap<GroupId, Caller>,
     id: u64,
     requests: u64,

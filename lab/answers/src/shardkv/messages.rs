@@ -10,7 +10,8 @@ use crate::rsm::Refusal;
 #[derive(Serialize, Deserialize)]
 pub(super) struct Request {
     pub(super) clerk: u64,
-    /// Counts the clerk's requests. A repeat has the same number, also at another group.
+    /// The sequence number of the request among this clerk's requests. A retry has the same number,
+    /// even if it goes to another group.
     pub(super) number: u64,
     pub(super) key: String,
     pub(super) operation: Operation,
@@ -35,8 +36,8 @@ pub(super) struct Install {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Content {
     pub(super) data: BTreeMap<String, String>,
-    /// For each clerk, the number of its last write to this shard. The clerk may repeat that write
-    /// at the shard's next group.
+    /// For each clerk, the sequence number of its last write to this shard. This table migrates
+    /// with the shard, because the clerk may retry that write at the shard's next group.
     pub(super) last_writes: BTreeMap<u64, u64>,
 }
 

@@ -1,4 +1,5 @@
-//! A server of a group. While it leads, its mover fetches configurations and sends shards away.
+//! A server of a replica group. While the server leads, a background thread, the *mover*, fetches
+//! new configurations and sends shards to their new groups.
 
 use std::time::Duration;
 
@@ -57,7 +58,8 @@ impl Server {
     }
 
     fn install(&self, install: Install) -> Result<Reply, Refusal> {
-        // The store would refuse an early shard too, but only after it has filled the log.
+        // Refuse a shard of a configuration that this group has not reached yet. The state machine
+        // would refuse it too, but each retry would then add the whole shard to the log.
         let (_, leads) = self.raft().get_state();
         if leads && self.replica.peek(|store| store.config.num < install.num) {
             return Ok(Reply::WrongGroup);
@@ -69,8 +71,9 @@ impl Server {
         let mut committed_in = 0;
         loop {
             let (term, leads) = self.raft().get_state();
-            // A new leader commits old entries only together with one of its own term. Without
-            // them it may wait for a shard that is in its log already.
+            // Commit a no-op once in each term. A new leader commits the entries of earlier terms
+            // only together with an entry of its own term. Without the no-op, the group could wait
+            // for ever for a shard that is already in its log.
             if leads && term != committed_in && self.replica.submit(Command::Nothing).is_ok() {
                 committed_in = term;
             }
@@ -83,7 +86,8 @@ impl Server {
         }
     }
 
-    /// Each shard has its own thread, so that a group that is down holds up no other shard.
+    /// Sends each leaving shard to its new group. Each shard gets its own thread, so that a group
+    /// that is down does not delay the other shards.
     fn send_leaving_shards(&self) {
         rt::scope(|scope| {
             for (install, servers) in self.replica.peek(Store::leaving) {

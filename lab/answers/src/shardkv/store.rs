@@ -93,7 +93,8 @@ impl Store {
             let from = self.config.owners[number];
             let to = next.owners[number];
             match (from == self.group, to == self.group) {
-                // The first group begins with empty shards, and the last one takes its keys along.
+                // Owner 0 means that there is no group. A shard without a previous owner starts
+                // empty, and a shard without a next owner is discarded.
                 (false, true) if from == 0 => shard.status = Status::Served,
                 (true, false) if to == 0 => *shard = Shard::default(),
                 (false, true) => shard.status = Status::Awaited,
@@ -109,7 +110,9 @@ impl Store {
         if num > self.config.num {
             return Reply::WrongGroup;
         }
-        // In any other case this group has got the shard before, and may have changed it since.
+        // Install the shard only if the group is waiting for it in this configuration. Otherwise
+        // the request is a duplicate, and must not overwrite the writes that the shard has had
+        // since.
         let is_current = num == self.config.num;
         let is_awaited = self.shards[shard].status == Status::Awaited;
         if is_current && is_awaited {

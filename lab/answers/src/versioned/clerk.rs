@@ -33,7 +33,8 @@ impl LabVersionedClerk for Clerk {
         let mut is_repeat = false;
         loop {
             match self.server.call(&put) {
-                // An earlier attempt may have raised the version, or another clerk's put.
+                // The version may have been raised by an earlier attempt of this put, or by another
+                // clerk's put. The clerk cannot tell which.
                 Some(Err(PutError::Version)) if is_repeat => return Err(PutError::Maybe),
                 Some(result) => return result,
                 None => is_repeat = true,

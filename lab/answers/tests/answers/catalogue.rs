@@ -1,5 +1,6 @@
-//! The known mistakes, each with a test that finds it and with what that test then says; and the
-//! harmless variations of other correct Rafts, which no test may report as mistakes.
+//! The catalogue of known mistakes. Each mistake comes with a test that finds it, and with the
+//! message that the test must then print. The catalogue also lists harmless variations of a correct
+//! Raft, which no test may report as mistakes.
 
 use oarlock_lab::record::Record;
 use oarlock_lab::run::Test;
@@ -31,8 +32,8 @@ pub(crate) const HABITS: [&str; 10] = [
     "TruncatesOnMismatch",
 ];
 
-/// A piece of each diagnosis that the record of a failed run can get, and the mistakes for which that
-/// diagnosis is right.
+/// The diagnoses that the harness can add to a failure message. Each pair has a substring of one
+/// diagnosis, and the mistakes for which that diagnosis is correct.
 pub(crate) const DIAGNOSES: [(&str, &[&str]); 6] = [
     ("its restart finds no snapshot", &["PersistLosesSnapshot"]),
     ("its restart finds an older snapshot", &["KeepsFirstSnapshot"]),

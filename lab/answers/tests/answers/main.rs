@@ -31,7 +31,8 @@ oarlock_lab::stored_shard_tests!(
 );
 oarlock_lab::rsm_tests!(rsm::Replica<_>, rsmkv::Server, rsmkv::Clerk);
 
-// The other checks of lab 1 wait for minutes. `OARLOCK_MAPREDUCE=toy` runs them in `tests/labs`.
+// Only a few checks of lab 1 run here, because the others wait for minutes. To run those on the
+// answers, use `tests/labs` with `OARLOCK_MAPREDUCE=toy`.
 oarlock_lab::suite! { run_mapreduce_test, mapreduce_1 in suites: indexer_1, crash_in_output_1, }
 
 fn run_mapreduce_test(test: Test<Programs>) {
@@ -58,8 +59,9 @@ fn output_that_is_written_in_place_is_found() {
     Test { name, runs_alone: false, body: crash_in_output_1 }.run_in_processes::<WritesInPlace>();
 }
 
-/// Held by the tests that plant a mistake or keep records. Only one mistake can be on at a time,
-/// and records that one test frees would hide a leak from another.
+/// Serializes the tests that switch on a mistake or keep the records of runs in memory. Only one
+/// mistake can be active at a time. Also, the memory that one test frees would hide a leak from a
+/// test that measures the heap.
 static RECORDS: Mutex<()> = Mutex::new(());
 
 /// `OARLOCK_MISTAKE_SEEDS=100` tries that many seeds, and prints how many found each mistake.

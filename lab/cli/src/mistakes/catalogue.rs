@@ -6,8 +6,9 @@ pub(crate) struct Planted {
     pub(crate) name: &'static str,
     /// The bug's effect, as a clause for a table.
     pub(crate) what: &'static str,
-    /// The short names of the tests to try. Empty if the bug needs a feature that no lab uses, such
-    /// as membership changes or forwarded reads; unit tests and the simulation cover those.
+    /// The short names of the tests that should find this bug. The list is empty if the bug is in a
+    /// feature that no lab uses, such as membership changes or forwarded reads. Unit tests and the
+    /// simulation cover those bugs.
     pub(crate) tests: &'static [&'static str],
 }
 

@@ -26,8 +26,8 @@ use super::schedule::Schedule;
 use super::summary::show_progress;
 use super::tally::Tally;
 
-/// The prefix of the failure message if the suites do not know a mistake. Such a failure does not
-/// count as finding it.
+/// The prefix of the message with which the test binary fails if it does not know the requested
+/// mistake. Such a failure does not count as finding the mistake.
 const NO_SUCH_MISTAKE: &str = "OARLOCK_MISTAKE=";
 
 /// Plant known bugs in Raft, one at a time, and see which tests find them.
@@ -320,7 +320,8 @@ mod tests {
         assert!(table.contains(&format!("- **{}**: {}. Tried: ", planted.name, planted.what)));
     }
 
-    /// The enum exists only with the feature `mistakes`, so this reads its source.
+    /// The enum of mistakes is compiled only with the feature `mistakes`, so this test reads the
+    /// enum's source text.
     #[test]
     fn the_catalogue_has_every_mistake() {
         let source = include_str!("../../embedded/mistake.rs");

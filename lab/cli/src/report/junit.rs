@@ -16,7 +16,8 @@ pub(super) fn junit(report: &Report) -> String {
     format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n{suites}</testsuites>\n")
 }
 
-/// One case in error, so that a submission without tests does not look like one without failures.
+/// The JUnit suite for a submission that does not compile. It has one test case, which reports
+/// `error`. An empty report would look like a submission without failures.
 fn build_suite(error: &str) -> String {
     format!(
         "  <testsuite name=\"build\" tests=\"1\" failures=\"0\" errors=\"1\" skipped=\"0\">\n    \

@@ -25,7 +25,8 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// Checks the files' folders, so that a wrong name fails before the runs and not after them.
+    /// Checks the folders of the report files, so that a wrong path is reported before the tests
+    /// run and not after.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         self.json.iter().chain(&self.junit).try_for_each(|file| check_folder_of(file, "results"))
     }

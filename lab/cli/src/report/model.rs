@@ -32,7 +32,7 @@ pub(super) enum Outcome {
 #[derive(Debug, Serialize)]
 pub(super) struct PartReport {
     pub(super) part: String,
-    /// The number of all tests of the part, also of those that were not selected.
+    /// The total number of tests in the part, including the tests that were not selected.
     pub(super) tests: u32,
     pub(super) passed: u32,
     pub(super) points: f64,
@@ -57,7 +57,7 @@ pub(super) struct TestReport {
 
 #[derive(Debug, Serialize)]
 pub(super) struct Failure {
-    /// Text, because many readers of JSON round a number of 64 bits.
+    /// The seed is a string, because many JSON parsers round 64-bit integers.
     pub(super) seed: Option<String>,
     pub(super) reason: String,
     pub(super) log: String,
@@ -71,7 +71,8 @@ impl TestReport {
 }
 
 impl Report {
-    /// The report of `rounds` runs of each case of `tally`. `all` are the tests of the binary.
+    /// Builds the report from `tally`, in which each case was to run `rounds` times. `all` lists
+    /// every test in the test binary, whether selected or not.
     ///
     /// The tests of a part share its points evenly. A test earns its share if all its runs passed.
     pub(crate) fn new(

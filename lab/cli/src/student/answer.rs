@@ -20,7 +20,8 @@ const MODULES: [(&str, &[&str]); 9] = [
     ("rsmkv", &["6B"]),
 ];
 
-/// The module that the answers to shards share. Those are the modules whose names begin with `shard`.
+/// The module that the answers to the sharding labs depend on. Those answers are the modules whose
+/// names begin with `shard`.
 const SHARED: &str = "rsm";
 
 /// Write the answer to a lab into the folder `answers` of your crate.
@@ -72,12 +73,14 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether the crate's suites have the traits of lab 6. Those of older versions lack them.
+/// Whether the test suites in the student's crate define the traits of lab 6. A crate that an older
+/// version of Oarlock created lacks them.
 fn has_lab_6(root: &Path) -> bool {
     root.join("suites/lab/src/rsm.rs").exists()
 }
 
-/// Writes the answer in `folder`, as far as the crate's suites can compile it.
+/// Writes the answer files of `folder` into the student's crate at `root`. If the crate's suites
+/// predate lab 6, the module `lab_6` is left out, because it would not compile.
 fn write(root: &Path, folder: &str) -> anyhow::Result<()> {
     let target = root.join(folder);
     if has_lab_6(root) {

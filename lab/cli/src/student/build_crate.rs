@@ -1,5 +1,6 @@
-//! Builds a `src` against fresh copies of the suites. The crate for that build is kept inside the
-//! log folder, so that the next build finds the suites and their dependencies compiled.
+//! Builds a `src` folder, such as a student's submission, against fresh copies of the test suites.
+//! The crate for that build is kept inside the log folder, so that the next build can reuse the
+//! compiled suites and dependencies.
 
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -12,8 +13,8 @@ use oarlock_cli::output;
 use super::files;
 use crate::binary::{self, Built};
 
-/// Builds the sources that `fill` writes into the folder it is given, and copies the test binary into
-/// `scratch`. Builds that share `logs` take turns.
+/// Calls `fill` to write the sources into a folder, builds them, and copies the test binary into
+/// `scratch`. Builds with the same `logs` folder share one crate, and so run one at a time.
 pub(super) fn build(
     logs: &Path,
     scratch: &Path,
@@ -56,14 +57,15 @@ fn scaffolding_hash() -> u64 {
     hasher.finish()
 }
 
-/// Writes each file of the suites that is missing or has been changed. The others keep their times, so
-/// cargo does not compile them again.
+/// Writes each file of the suites that is missing or has been changed. Unchanged files keep their
+/// modification times, so cargo does not compile them again.
 fn restore_scaffolding(folder: &Path) -> anyhow::Result<()> {
     let differs = |(path, text): &(&str, &str)| {
         !fs::read(folder.join(path)).is_ok_and(|found| found == text.as_bytes())
     };
     for (path, text) in files::scaffolding().filter(differs) {
-        // A file that cannot be removed cannot be written either, and that error names it.
+        // Ignore an error here. If the file cannot be removed, the write below fails too, and its
+        // error names the file.
         _ = fs::remove_file(folder.join(path));
         files::write(folder, [(path, text)])?;
     }

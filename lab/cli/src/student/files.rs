@@ -1,5 +1,5 @@
-//! The files of a student's crate, which `build.rs` has put into the program, and how they are
-//! written. No function here overwrites a file.
+//! The files of a student's crate, which `build.rs` has embedded in the executable, and the
+//! functions that write them to disk. No function here overwrites a file.
 
 use std::fs::{self, File};
 use std::io::Write as _;

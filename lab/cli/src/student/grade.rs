@@ -21,8 +21,8 @@ use crate::seeds::Seeds;
 /// The folder for logs, unless the user names another.
 const LOGS: &str = "lab-logs";
 
-/// A run may take this many times its processor time in real time. Only a run that waits for
-/// something outside the scheduler gets that far.
+/// The wall-clock limit of a graded run is this multiple of its processor time limit. Only a run
+/// that is blocked outside the virtual-time scheduler reaches the wall-clock limit.
 const REAL_TIME_FACTOR: u32 = 10;
 
 /// Grade a submission: a crate that `oarlock lab new` wrote.
@@ -102,7 +102,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     publish(&Report::new(&runs.tally, rounds, runs.ended, &all, &points), &args.files)
 }
 
-/// Whether the submission has the module of lab 6. The crates of older versions lack it.
+/// Whether the submission has the module for lab 6. A crate that an older version of Oarlock
+/// created lacks it.
 fn has_lab_6(submission: &Path) -> bool {
     ["src/rsmkv", "src/rsmkv.rs"].iter().any(|module| submission.join(module).exists())
 }
@@ -112,7 +113,8 @@ fn publish(report: &Report, files: &report::Files) -> anyhow::Result<()> {
     Ok(output::write(points_table(report).as_bytes())?)
 }
 
-/// Each submission has its own folder of logs, because pages are named by test and seed alone.
+/// The folder for this submission's logs. Each submission needs its own folder, because the HTML
+/// page of a run is named only after the test and the seed.
 fn logs(args: &Args) -> anyhow::Result<PathBuf> {
     if let Some(logs) = &args.logs {
         return Ok(logs.clone());

@@ -54,7 +54,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let stop_requests = stop_requests()?;
     let scratch = tempfile::tempdir().context("cannot create a temporary folder")?;
     let (binary, logs) = if args.answer || args.lectures {
-        // The answer's page must not replace that of the student's run with the same seed.
+        // Use a separate folder, so that the answer's HTML page does not overwrite the page of the
+        // student's run with the same seed.
         (build_answer(&args.logs, scratch.path())?, args.logs.join("answer"))
     } else {
         let advice = "run this in a crate that `oarlock lab new` wrote, or add --answer";

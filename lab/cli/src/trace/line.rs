@@ -12,7 +12,7 @@ const TOPIC_LEN: usize = 4;
 /// An event of a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Event<'a> {
-    /// Since the test began, in units of 0.1 ms: at least six digits.
+    /// The time since the test began, in units of 0.1 ms. It has at least six digits.
     pub(crate) time: &'a str,
     /// Four capital letters.
     pub(crate) topic: &'a str,
