@@ -123,7 +123,8 @@ impl Cluster {
         let deadline = Instant::now() + PATIENCE;
         let (_, leader) = self.peers[0].wait_for_leader((0, None), deadline);
         let leader = &self.peers[leader.expect("a leader within 10 s").0 as usize - 1];
-        // A new leader first bootstraps the cluster, and reports that it leads only after that.
+        // Wait until the new leader reports that it leads. It does so only after it has
+        // bootstrapped the cluster.
         leader.wait_for_leader((0, None), deadline);
         leader
     }
@@ -177,7 +178,8 @@ impl Service for Echo {
     }
 }
 
-/// The times of `count` calls, the shortest first. A tenth as many run before them, and do not count.
+/// Measures `count` calls, and returns their durations in ascending order. Another `count / 10`
+/// calls run first as a warm-up.
 fn times_of(count: usize, mut call: impl FnMut()) -> Vec<Duration> {
     let time = |_| {
         let began = Instant::now();

@@ -1,6 +1,6 @@
-//! The cost of Raft's rules alone: three peers in one thread and virtual time commit commands, with
-//! logs in memory and messages passed by function calls. A second group measures the codec on the
-//! longest of these messages.
+//! Measures the cost of Raft's protocol logic alone, without I/O. Three peers commit commands in
+//! one thread and in virtual time. Their logs are in memory, and messages are passed by function
+//! calls. A second group of benchmarks measures the codec on the longest of these messages.
 //!
 //! `cargo bench --bench rules`
 
@@ -56,7 +56,8 @@ impl StateMachine for Count {
 struct Trio {
     peers: Vec<Peer<Count>>,
     now: Instant,
-    /// The caller and its call number, by the number that the callee was given.
+    /// The pending calls. The key is the number under which the receiver knows a call. The value is
+    /// the calling peer, and the number under which that peer knows the call.
     calls: BTreeMap<u64, (usize, u64)>,
     last_call: u64,
     answered: Arc<AtomicU64>,

@@ -1,7 +1,8 @@
-//! Chaos on real processes. Each test is one round of the campaign that
-//! `cargo run --release --bin oarlock-chaos -- --minutes 60` runs for any length of time, and they run
-//! side by side. The long rounds use network namespaces where the machine has them; the short ones use
-//! proxies, and run everywhere.
+//! Chaos tests on real processes. Each test is one round of a fault-injection campaign, and the
+//! tests run in parallel. To run such rounds for longer, use
+//! `cargo run --release --bin oarlock-chaos -- --minutes 60`. The long rounds inject network faults
+//! with network namespaces, if the machine supports them. The short rounds use proxies, and so run
+//! on any machine.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -38,8 +39,8 @@ fn slots_and_replicas_move_during_chaos() {
     run(&Campaign { nodes: Some(5), groups: true, replicas: Some(3), ..round });
 }
 
-/// After an outage of 8 s, TCP would wait another 5 s before it retransmits on the connections that
-/// are still open.
+/// The nodes must resume as soon as the network is healed. After an outage of 8 s, TCP's backoff
+/// would delay the next retransmission on the open connections by another 5 s.
 #[test]
 #[ignore = "needs network namespaces"]
 fn a_mended_network_is_used_at_once_and_not_when_tcp_tries_again() {
@@ -53,7 +54,8 @@ fn a_mended_network_is_used_at_once_and_not_when_tcp_tries_again() {
     });
 }
 
-/// Runs the rest of a test on the network that `choose` picks, which may require another process.
+/// Calls `run` with a network of the `wanted` kind. If that requires new namespaces, the test named
+/// `test` is started again in a child process under `unshare`, and `run` is called there.
 fn on_network(wanted: NetworkChoice, test: &str, run: impl FnOnce(Network)) {
     match choose(wanted).expect("this machine has that network") {
         Start::Here(network) => run(network),

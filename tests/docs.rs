@@ -1,7 +1,7 @@
 //! Checks that the Markdown pages name only files, folders and headings that exist.
 //!
-//! A link must lead to its file and heading. A code span that looks like a path must be the end of
-//! a path in the repository, so `rules/election.rs` is as good as `raft/src/rules/election.rs`.
+//! A link must lead to its file and heading. A code span that looks like a path must be a suffix of
+//! a path in the repository, so `rules/election.rs` is accepted for `raft/src/rules/election.rs`.
 //! Fenced blocks are not checked, because their commands also name files that the reader creates.
 
 use std::fs;
@@ -137,7 +137,8 @@ fn paths_in_code_spans_exist() {
         let prose = prose(page);
         let words = code_spans(&prose).flat_map(str::split_whitespace).flat_map(expand_braces);
         for path in words.filter(|word| looks_like_path(word)) {
-            // A student's crate has the library of the labs in its folder `suites`.
+            // In a student's crate, the labs' library is in the folder `suites`. That folder does
+            // not exist in this repository, so ignore the prefix.
             let path = path.strip_prefix("suites/").unwrap_or(&path);
             if !repository.iter().any(|existing| existing.ends_with(path)) {
                 missing.push(format!("{}: {path}", page.display()));

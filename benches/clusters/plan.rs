@@ -16,7 +16,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// The same total time in measurements three times as long, for effects that show slowly.
+    /// A plan with the same total time, but with measurements that are three times as long. Use it
+    /// for effects that take time to show.
     pub(crate) fn with_long_turns(&self) -> Self {
         let rounds = self.rounds.div_ceil(3);
         Self { rounds, seconds: self.seconds * 3.0, dir: self.dir.clone(), ..*self }

@@ -1,7 +1,8 @@
 //! Appends of several sizes, by one writer and by four writers that share syncs.
 //!
-//! The baseline starts over at the end of its file, on blocks that it already has. The log is
-//! compacted just as often, outside the timing, so that it can reuse its segments as it does in a node.
+//! The baseline is a plain file. When it reaches the end of that file, it wraps around and
+//! overwrites blocks that are already allocated. The log is compacted at the same interval, outside
+//! the measured time, so that it reuses its segments as it does in a node.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,8 @@ use crate::plan::{Plan, Round, directory, seconds};
 
 const ENTRIES_A_BATCH: [u64; 3] = [1, 16, 256];
 const VALUE_BYTES: [usize; 2] = [256, 4096];
-/// The length of one turn of the baseline and one of the log together.
+/// The baseline and the log are measured alternately. This is the duration of one such pair of
+/// measurements.
 const TURN: Duration = Duration::from_millis(20);
 
 pub(crate) fn run(plan: &Plan) -> String {
@@ -57,8 +59,8 @@ fn line(
     format!("| {writers} | {entries} | {value} B | {baseline} | {ours} | {ratio:.2} | {p50} |\n")
 }
 
-/// Measures one writer that waits for each batch. Returns the rounds, and the baseline's median
-/// time for a batch divided by the log's.
+/// Measures one writer that waits until each batch is durable. Returns the rounds, and a ratio: the
+/// baseline's median time for a batch, divided by the log's median time for a batch.
 fn one_writer(plan: &Plan, entries: u64, value: usize) -> (Vec<Round>, Option<f64>) {
     let dir = directory();
     let mut baseline = DiskBaseline::new(dir.path(), KEPT_BYTES);
@@ -97,8 +99,8 @@ fn timed(count: u64, times: &mut Vec<f64>, mut work: impl FnMut()) -> f64 {
     sum
 }
 
-/// The bytes in the log for each byte of payload. Headers and seals count; the zeros with which
-/// segments are filled in advance do not.
+/// The write amplification: the bytes in the log for each byte of payload. Headers and seals are
+/// counted. The zeros with which segments are preallocated are not.
 fn amplification(plan: &Plan) -> f64 {
     let entries = 256;
     let value = 256;

@@ -38,7 +38,8 @@ pub(crate) fn run(plan: &Plan, writers: u64, entries: u64, value: usize) -> Vec<
     })
 }
 
-/// Lets each writer make `batches` copies of `blank` durable through `sync`. Returns the seconds.
+/// Runs `writers` threads, each of which submits `batches` copies of the batch `blank` and waits
+/// for each copy. The function `sync` makes them durable. Returns the elapsed seconds.
 fn turn(writers: u64, batches: u64, blank: &Batch, mut sync: impl FnMut(&mut Batch)) -> f64 {
     let (queue, requests) = channel::<Request>();
     let began = Instant::now();

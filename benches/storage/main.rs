@@ -4,11 +4,11 @@
 //! `cargo bench --bench storage -- [append|rotation|open|snapshot …] [--mib N] [--write] [--test]`
 //!
 //! `--mib` is the length of the log that `open` opens (1024). `--write` puts a table into
-//! `docs/reference/performance.md` if that has its markers. `--test` runs everything once, briefly. Files go below
-//! `target/`, or into `OARLOCK_BENCH_DIR`.
+//! `docs/reference/performance.md` if that page has the marker comments for the table. `--test`
+//! runs everything once, briefly. Files go below `target/`, or into `OARLOCK_BENCH_DIR`.
 //!
-//! Engine and baseline take turns of some milliseconds, so that a slow moment of the machine hits
-//! both. Each figure is the median of five rounds.
+//! The engine and the baseline are measured alternately, for a few milliseconds each, so that a
+//! slow phase of the machine affects both. Each figure is the median of five rounds.
 #![expect(
     clippy::cast_precision_loss,
     reason = "no figure has more than four digits worth reading"

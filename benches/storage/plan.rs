@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// The length of a round of appends, both sides together. It spans many segments, so that no single
-/// rotation decides the result.
+/// The duration of one round of appends, for the engine and the baseline together. A round spans
+/// many log segments, so that no single segment rotation decides the result.
 const ROUND: Duration = Duration::from_secs(3);
 
 /// The settings of one run.
@@ -19,7 +19,7 @@ pub(crate) struct Plan {
     parts: Vec<String>,
 }
 
-/// The seconds that each side took for the same batches, in one round.
+/// The seconds that the engine and the baseline each took for the same batches, in one round.
 #[derive(Default)]
 pub(crate) struct Round {
     pub(crate) batches: u64,
@@ -59,7 +59,8 @@ impl Plan {
         if self.is_test { 1 } else { 5 }
     }
 
-    /// Runs the rounds of appends. `turns` gives each side one turn and adds both to the round.
+    /// Runs the rounds of the append benchmark. Each call of `turns` must measure the engine and
+    /// the baseline once, and add both times to the round.
     pub(crate) fn run_rounds(&self, mut turns: impl FnMut(&mut Round)) -> Vec<Round> {
         let rounds = (0..self.rounds()).map(|_| {
             let mut round = Round::default();

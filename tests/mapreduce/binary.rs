@@ -29,7 +29,8 @@ fn write_bytes(folder: &Folder, name: &str, bytes: &[u8]) {
 #[test]
 fn a_map_command_gets_an_archive_whole_with_one_warning() {
     let folder = Folder::new();
-    // The archive is larger than a task, and has line feeds at which it could be cut.
+    // The archive is larger than the input of one map task. It also contains line feeds, at which
+    // it would be split if it were treated as text.
     folder.write("words", &format!("{}\n", "x".repeat(999)).repeat(1500));
     shell(&folder, "tar cf in.tar words && gzip -c in.tar > in.tgz");
 

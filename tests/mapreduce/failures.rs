@@ -136,7 +136,8 @@ fn sigkill_leaves_neither_a_command_nor_a_temporary_folder() {
     });
 
     job.kill();
-    // A process that has ended has no command line, even before it is reaped.
+    // Detect the exit through `/proc`: the command line of an exited process is empty, even before
+    // the process is reaped.
     let has_ended = || fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default().is_empty();
     wait_for("the end of the command", || has_ended().then_some(()));
     let is_empty = || fs::read_dir(temporary.path()).unwrap().next().is_none();
@@ -176,7 +177,8 @@ fn a_job_keeps_within_a_limit_on_address_space_or_names_it() {
     assert!(code == Some(0) && text.starts_with("32000\n"), "{code:?}: {text}");
     let (code, text) = run(200_000, "head -c 300000000 /dev/zero");
     assert!(code == Some(1) && text.contains("a higher `ulimit -v`"), "{code:?}: {text}");
-    // All workers fit only if the threads' arenas leave them the address space.
+    // Each malloc arena reserves address space. All eight workers fit under this limit only if the
+    // program limits the number of arenas.
     assert_eq!(run(420_000, "cat"), (Some(0), "8\n".to_owned()));
     let (code, text) = run(70_000, "cat");
     assert!(code == Some(1) && text.contains("a job needs 64 MB"), "{code:?}: {text}");

@@ -159,8 +159,9 @@ fn a_limit_on_address_space_is_respected() {
     assert!(error.contains("long, line 1: a record of more than"), "{error}");
 }
 
-/// Checks that counting `text` with `args` causes a `warning` that mentions the last argument of
-/// `fix`, and that adding `fix` gives the `fixed` result without a warning.
+/// Checks a warning and the fix that it suggests. Counting `text` with `args` must print `warning`,
+/// and the warning must mention the last argument of `fix`. With `fix` added to the arguments, the
+/// result must be `fixed`, and there must be no warning.
 #[track_caller]
 pub(crate) fn check_warning_and_fix(
     text: &str,
@@ -215,7 +216,8 @@ fn keys_that_differ_only_in_spelling_are_named_and_can_be_merged() {
 
 #[test]
 fn spellings_are_also_found_among_many_keys() {
-    // The numeric keys sort first, and keep the other keys away from the beginning of the result.
+    // The numeric keys sort first. So the keys that differ only in case are far from the beginning
+    // of the result.
     let pair = |number| format!("user{number}\nUSER{number}\n{number}\n");
     let folder = folder_with(&[("in", (0..20_000).map(pair).collect::<String>().as_bytes())]);
     let args = ["count", "--lines", "--threads", "1", "--top", "1", "in"];

@@ -13,7 +13,8 @@ fn a_job_resumes_after_its_coordinator_is_killed() {
     folder.write("in.txt", &seven_words(TASKS));
     let expected =
         folder.output(&["run", "--map", "./map.sh", "--reduce", "./reduce.sh", "in.txt"]);
-    // Each map task leaves a line when it has done its work.
+    // Each map task appends a line to `done.log` when it has finished, so that the test can count
+    // the executions.
     folder.script("slow.sh", "./map.sh && echo done >> done.log && sleep 0.02");
     let job = [
         "run",
@@ -41,7 +42,7 @@ fn a_job_resumes_after_its_coordinator_is_killed() {
     }
     folder.output(&job);
     assert_eq!(folder.parts("out"), expected);
-    // Each kill may cost the task that was under way, and no other.
+    // Each kill may cause the task that was running to be repeated, but no finished task.
     let done = done();
     assert!((TASKS..=TASKS + KILLS).contains(&done), "{TASKS} map tasks were done {done} times");
 }

@@ -11,7 +11,8 @@ fn count(text: &str, args: &[&str]) -> String {
     printed_of(text.as_bytes(), &std::env::temp_dir(), &[&["count"], args].concat())
 }
 
-/// Checks that `text` is refused with a hint to skip, and then gives `counts` and the `warning`.
+/// Checks that counting `text` fails with an error that suggests skipping bad records. When they
+/// are skipped, the result must be `counts`, and `warning` must be printed.
 #[track_caller]
 fn check_skipped(text: &str, keys: [&str; 2], counts: &str, warning: &str) {
     let folder = folder_with(&[("in", text.as_bytes())]);

@@ -77,7 +77,8 @@ fn a_snapshot_is_taken_when_it_is_asked_for() {
             let index = node.take_snapshot(LONG).unwrap();
             assert!(index > held && node.status().first_index == index + 1);
             let again = node.take_snapshot(LONG).unwrap();
-            // In the first round entries about the new cluster may still follow.
+            // A second snapshot normally has the same index. In the first round, the new cluster
+            // may still append entries of its own between the two snapshots.
             assert!(again == index || round == 0 && again > index, "there is nothing new: {again}");
             drop(cluster.nodes.remove(&id));
             cluster.start_one(id);

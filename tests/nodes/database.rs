@@ -1,4 +1,5 @@
-//! The example whose state is in a database: killed, under the tester, and with a log that is not its own.
+//! Tests of the example whose state machine is stored in an external database. The example is
+//! killed, is run under the tester, and is started with a log that does not belong to its database.
 
 #[path = "../../examples/ledger/ledger.rs"]
 mod ledger;

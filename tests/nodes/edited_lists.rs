@@ -1,4 +1,6 @@
-//! A node has run alone, and is then listed with two new nodes. No start order may cause an unreported split brain.
+//! A node has run as a cluster of its own. Then its member list is edited to include two new nodes.
+//! In whichever order the three start, they must not form two clusters (split brain) without
+//! reporting it.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,10 +13,12 @@ use crate::{Account, Change, LONG};
 const OLD: PeerId = PeerId(1);
 const NEW: [PeerId; 2] = [PeerId(2), PeerId(3)];
 
-/// Twice the time in which a majority bootstraps without a node that is down.
+/// Twice the time that a majority of the listed nodes needs to bootstrap a cluster while another
+/// listed node is down.
 const BOOTSTRAP_TIME: Duration = Duration::from_secs(2);
 
-/// The list of three members, and the directory that the old node has written alone.
+/// The edited list of three members, and the data directory from the time when the old node ran
+/// alone.
 struct Edited {
     members: BTreeMap<PeerId, String>,
     dir: tempfile::TempDir,

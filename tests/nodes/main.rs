@@ -83,8 +83,9 @@ impl<M: StateMachine<Output: Wire> + Default> Cluster<M> {
         self.nodes.insert(id, Node::start(&site, M::default(), options).unwrap());
     }
 
-    /// [`leader`](Self::leader), once every node is connected to it, and has acknowledged its whole log. A
-    /// node that starts after the bootstrap reads sooner, but counts in no election until then.
+    /// Like [`leader`](Self::leader), but waits until every node is connected to the leader and has
+    /// acknowledged the leader's whole log. A successful read is not enough. A node that starts
+    /// after the bootstrap can serve reads early, but its vote does not count until it has the log.
     fn settled(&self) -> (PeerId, Vec<PeerId>) {
         for node in self.nodes.values() {
             node.read(|_| ()).unwrap();

@@ -175,7 +175,8 @@ fn a_command_that_cannot_be_decoded_is_refused_at_every_node() {
 
 #[virtual_time::test]
 fn a_state_may_be_larger_than_any_message() {
-    // One size exceeds the message limit of the state's type, and the other that of any message.
+    // The first size exceeds the message limit for this state machine's type. The second exceeds
+    // the limit for any message.
     for len in [3 << 20, 65 << 20] {
         let dir = tempfile::tempdir().unwrap();
         let node = alone(dir.path(), Texts::default()).unwrap();

@@ -41,7 +41,8 @@ impl End for LossyEnd {
     }
 }
 
-/// One voter, which therefore always leads; a learner; and a node that is no member yet.
+/// Three nodes: the only voter, which therefore always leads; a learner; and a node that is not yet
+/// a member.
 struct Nodes<M: StateMachine> {
     all: BTreeMap<PeerId, Node<M>>,
     loss: Arc<Mutex<Option<Loss>>>,

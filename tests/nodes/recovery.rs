@@ -121,7 +121,7 @@ fn a_backup_without_its_end_and_a_diverged_directory_are_refused() {
     node.backup(&backup).unwrap();
     drop(node);
 
-    // A sector of zeros looks like a write that a crash has torn.
+    // Zero one sector of the backup. That looks like a write that was torn by a crash.
     for file in fs::read_dir(&backup).unwrap().map(|entry| entry.unwrap().path()) {
         let mut bytes = fs::read(&file).unwrap();
         if let Some(sector) = bytes.chunks_exact_mut(512).find(|it| **it == [b'x'; 512]) {

@@ -10,8 +10,8 @@ use oarlock::{
 
 use crate::{Account, Change, Cluster, LONG};
 
-/// An account that takes part in comparisons. A read can change it, which no correct state machine
-/// allows.
+/// An account whose state the replicas compare with each other. A read can modify the balance,
+/// which a correct state machine never allows. The tests use that to make one replica diverge.
 #[derive(Default)]
 struct Compared(Cell<u64>);
 
@@ -41,7 +41,8 @@ impl StateMachine for Compared {
 
 type Machine = Once<Compared>;
 
-/// Waits for a comparison at `node` in which the replica `id` has this `verdict`.
+/// Waits until `node` reports a comparison of the replicas' states in which the replica `id` has
+/// the given `verdict`.
 fn wait_for_verdict(node: &Node<Machine>, id: PeerId, verdict: Verdict) {
     let deadline = Instant::now() + LONG;
     let mut known = None;

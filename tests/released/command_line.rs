@@ -1,4 +1,5 @@
-//! Every subcommand, argument, flag and variable of a release is still there, with its default.
+//! Checks that every subcommand, argument, flag and environment variable of each release still
+//! exists, with the same default.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,11 +7,13 @@ use std::process::Command;
 
 use crate::{RECORD, file, oarlock};
 
-/// The folders of the releases. Each list has only what its release added.
+/// The folders with the recorded command lines of the releases. The list in each folder has only
+/// the items that this release added.
 const RELEASES: [&str; 5] = ["0.1.0", "0.1.0-second", "0.2.0", "0.3.0", "0.4.0"];
 
-/// What `--help` lists of `subcommand` and of those below it: `member add`, `member add <ID=…>`,
-/// `member add --addr`, `member add --addr $OARLOCK_ADDR`, `member add --timeout = 60`.
+/// Collects the items that `--help` shows for `subcommand` and for its own subcommands. Examples of
+/// items are `member add`, `member add <ID=…>`, `member add --addr`,
+/// `member add --addr $OARLOCK_ADDR` and `member add --timeout = 60`.
 fn listed(subcommand: &str) -> BTreeSet<String> {
     let words = subcommand.split_whitespace();
     let output = Command::new(oarlock()).args(words).arg("--help").output().expect("it starts");
@@ -53,7 +56,8 @@ fn listed(subcommand: &str) -> BTreeSet<String> {
     found
 }
 
-/// What a `line` of the help says of `flag`. A default of several words is a description, and is left out.
+/// Extracts the environment variable and the default value of `flag` from a `line` of the help. A
+/// default of several words is a description and not a value, so it is left out.
 fn variable_and_default(flag: &str, line: &str) -> impl Iterator<Item = String> {
     let value_after = |label: &str| Some(line.split_once(label)?.1.split_once(']')?.0);
     let variable = value_after("[env: ").and_then(|setting| setting.split('=').next());

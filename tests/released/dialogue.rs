@@ -1,5 +1,6 @@
-//! Runs a recorded dialogue against the program, and compares what clients and tools get now with
-//! what they got from the release.
+//! Replays a *dialogue* against the current program. A dialogue is a file of requests and tool
+//! invocations, with the results that a release gave. The current results must match the recorded
+//! ones.
 
 use std::fs;
 use std::net::TcpStream;
@@ -15,7 +16,8 @@ use crate::program::Cluster;
 use crate::steps::{Action, Outcome, Step, parse};
 use crate::{RECORD, file, oarlock};
 
-/// A step that waits for a state fails after this time, which is far longer than any of them takes.
+/// The time limit for a dialogue step that is retried until it gets the expected result. It is far
+/// longer than any such step needs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -108,8 +110,8 @@ pub(crate) fn hold(path: &Path, cluster: &Cluster, nth: u16) {
     hold_at(path, Some(cluster.first_port + nth));
 }
 
-/// Runs a dialogue against the node at `port`, or without a node. When recording, fills in the
-/// missing replies.
+/// Runs a dialogue against the node at `port`, or without a node. If `OARLOCK_RECORD` is set,
+/// writes the replies that the file lacks into the file.
 #[track_caller]
 fn hold_at(path: &Path, port: Option<u16>) {
     hold_with_variables(path, port, &[]);

@@ -1,4 +1,5 @@
-//! Directories that a release wrote: every key is present at every node, and the cluster keeps working.
+//! Starts the current program on data directories that a release wrote. Every key must be present
+//! at every node, and the cluster must keep working.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,8 @@ pub(crate) fn unpack(name: &str, dir: &Path) -> PathBuf {
     dir.join(Path::new(name).file_name().expect("a name"))
 }
 
-/// Starts a cluster on the directories twice, and runs the dialogue `contents` against every node.
+/// Starts a cluster on the stored directories `name`, and replays the recorded requests in the file
+/// `contents` against every node. Does that twice, to cover a restart.
 fn check(name: &str, contents: &str) {
     check_nodes(name, contents, 3);
 }
@@ -46,7 +48,8 @@ fn check_nodes(name: &str, contents: &str, nodes: u16) {
     }
 }
 
-/// The nodes took their snapshots at different entries, in old formats. That must raise no false alarm.
+/// Checks that `oarlock verify` finds the replicas equal. The nodes took their snapshots at
+/// different log indexes and in old formats, and that must not be reported as a divergence.
 fn assert_replicas_agree(cluster: &Cluster) {
     let addr = format!("127.0.0.1:{}", cluster.first_port);
     let verified = wait_for("all replicas take part", || {
@@ -136,8 +139,9 @@ fn a_slot_move_that_0_4_0_began_under_maxmemory_finishes_without_eviction() {
     check("0.4.0/shares", "0.4.0/shares.txt");
 }
 
-/// Restores the archive of 0.3.0, and runs the dialogue `contents` against the new node. `moment` names the file that
-/// has the value of `--until`.
+/// Restores the log archive that version 0.3.0 wrote, and replays the recorded requests in the file
+/// `contents` against the new node. `moment` names a file that contains the time to restore to,
+/// which is passed to `--until`.
 fn check_restored(moment: Option<&str>, contents: &str) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let unpacked = unpack("0.3.0/archive", dir.path());

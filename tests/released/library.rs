@@ -1,5 +1,7 @@
-//! What a released library has written for a user's state machine: a backup of `Node::backup`, and the directory of one
-//! of three nodes. `restore` and `recover` must make a cluster of them that has the state and deduplicates old requests.
+//! Tests the files that a released version of the library has written for a user's state machine: a
+//! backup made by `Node::backup`, and the data directory of one of three nodes. `restore` and
+//! `recover` must create a new cluster from these files. That cluster must have the old state, and
+//! must still deduplicate retries of old requests.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -56,7 +58,8 @@ fn start(id: PeerId, members: BTreeMap<PeerId, String>, dir: &Path) -> Node<Once
     Node::start(&site, Once::new(Text::default()), options).expect("the node starts")
 }
 
-/// Writes `archive` with the library of this tree, which must be checked out at the release.
+/// Creates the test data in the file `archive`. It uses the library in this working tree, so the
+/// release must be checked out.
 ///
 /// In addition to `backup` and `node-1`, the archive has the encoded requests `snapshot.request` and `log.request`.
 fn record(archive: &Path) {
@@ -68,7 +71,8 @@ fn record(archive: &Path) {
         .map(|(id, parent)| start(PeerId(id), members.clone(), &parent.join(format!("node-{id}"))));
     let node = &nodes[0];
 
-    // Each request has a client of its own, so that no later request acknowledges its result and frees it.
+    // Use a new client for each request. A later request of the same client would acknowledge the
+    // earlier result, and the cluster would then drop that result from its deduplication state.
     let submit_and_store = |name: &str| {
         let command = Append(format!("{name};"));
         let deadline = Instant::now() + PATIENCE;
@@ -92,7 +96,8 @@ fn record(archive: &Path) {
     assert!(tar.arg("-C").arg(work.path()).arg("library").status().expect("tar starts").success());
 }
 
-/// Starts the new cluster in `dir`, which must have the text `expected`, and retries the requests in `unpacked`.
+/// Starts the new cluster in `dir`, and checks that its state is the text `expected`. Then retries
+/// the old requests that are stored in the folder `unpacked`.
 fn check_new_cluster(unpacked: &Path, dir: &Path, address: String, expected: &str) {
     let node = start(NEW_ID, BTreeMap::from([(NEW_ID, address)]), dir);
     for (name, first_result) in [("snapshot", 9), ("log", 13)] {

@@ -14,7 +14,9 @@ mod steps;
 
 use std::path::PathBuf;
 
-/// Names the program of a release. The tests then run that program, and record the results that the files lack.
+/// The environment variable that switches to recording. Its value is the path of a released
+/// executable. The tests then run that executable, and write its results into the files that lack
+/// them.
 const RECORD: &str = "OARLOCK_RECORD";
 
 /// The program under test, or the one to be recorded.

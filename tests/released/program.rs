@@ -10,8 +10,9 @@ use oarlock_processes::{
     Addrs, Process, Program, Serve, cluster_args, consecutive_ports, wait_for,
 };
 
-/// A semaphore that allows one running cluster per core: the channel holds one message for each. Every
-/// reply is compared, and nodes that get no processor for seconds would reply with time-outs.
+/// A semaphore that allows one running cluster per core. The channel holds one message for each
+/// running cluster. The limit is needed because the tests compare every reply, and nodes that get
+/// no processor for seconds would reply with time-outs.
 static RUNNING: LazyLock<(Sender<()>, Receiver<()>)> =
     LazyLock::new(|| bounded(available_parallelism().map_or(1, usize::from)));
 
@@ -90,7 +91,8 @@ impl Cluster {
         self
     }
 
-    /// A node that knows a leader may still replay its log. This read succeeds only after that.
+    /// Counts the keys at `node`. A node that knows its leader may still be replaying its log, and
+    /// this read succeeds only once the replay has finished.
     fn count_keys(&self, node: u16) -> redis::RedisResult<u64> {
         let client = redis::Client::open(("127.0.0.1", self.first_port + node))?;
         redis::cmd("DBSIZE").query(&mut client.get_connection()?)

@@ -1,5 +1,5 @@
-//! The text of a dialogue: its steps, and the expected result of each. `README.md` describes the
-//! format.
+//! Parses a *dialogue*: a file of requests (the steps), each with the result that a release gave.
+//! `README.md` describes the format.
 
 /// Stands for an answer that is yet to be recorded.
 const UNRECORDED: &str = "...";

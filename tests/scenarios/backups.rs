@@ -94,7 +94,8 @@ fn a_backup_that_was_killed_or_is_late_blocks_nothing_and_one_without_a_group_is
     let error = run_err(&[&command[..], &["--timeout", "0s"]].concat());
     assert!(error.contains("time limit of 0s"), "{error}");
 
-    // Unless this backup is very fast, it is killed while it has the node's state pinned.
+    // Kill the backup tool. Unless the backup is very fast, the node is still pinning its state for
+    // the backup at that moment.
     let mut killed = oarlock(command).spawn().unwrap();
     let data = nodes.path().join("backup.incomplete/data");
     while !data.exists() && killed.try_wait().unwrap().is_none() {
@@ -170,7 +171,8 @@ fn a_backup_is_not_passed_over_by_a_roll_back_or_by_a_new_bootstrap() {
     fs::create_dir(&backup_dir).unwrap();
     run_ok(&["backup", backup.to_str().unwrap(), "--addr", &nodes.client_addr(1)]);
 
-    // The second start with an id finds the directory of the first.
+    // The case `with-id` runs twice, so that its second start finds the directory that the first
+    // start has left.
     for (nth, name) in ["listed", "with-id", "with-id"].into_iter().enumerate() {
         let (dir, addrs) = (nodes.path().join(name), Addrs::free());
         let serve = match name {
@@ -264,7 +266,8 @@ fn two_machines_have_each_backup_and_another_is_made_when_one_of_them_loses_it()
 
     nodes.kill(2);
     wait_for_holders(&[1, 3]);
-    // The other nodes know this node's client address only if it has been the leader.
+    // The other nodes know the client address of node 2 only if it has been the leader. So accept
+    // its peer address too.
     let hints = [nodes.client_addr(2), nodes.peer_addr(2)].map(|it| format!("Node 2 is at {it}."));
     wait_for("its address", || {
         let shown = String::from_utf8(run(&["health", "--addr", &addr]).stdout).unwrap();

@@ -33,7 +33,8 @@ impl Tracker {
         self.pushes.try_iter().flat_map(|push| push.data).collect()
     }
 
-    /// Polls with a command that does not make the node catch up with the leader first.
+    /// Waits for the next invalidation message. It polls with a command that the node answers
+    /// locally, because a read would first make the node catch up with the leader.
     fn next_invalidation(&mut self) -> Value {
         wait_for("an invalidation", || self.invalidations_before("ECHO x").pop())
     }

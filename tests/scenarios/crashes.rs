@@ -50,7 +50,8 @@ fn assert_all_there(nodes: &Nodes, id: usize, acknowledged: u64) {
     }
 }
 
-/// Checks that node `id` has never begun an orderly stop, in which it would have finished its writes.
+/// Checks that node `id` has never begun a graceful shutdown. That would have let it finish its
+/// writes, and the test would prove nothing about crashes.
 #[track_caller]
 fn assert_only_crashed(nodes: &Nodes, id: usize) {
     let log = nodes.log(id).text();

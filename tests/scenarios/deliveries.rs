@@ -1,5 +1,6 @@
-//! Workers block at one node while numbered jobs are pushed at another. No kill of the workers' node
-//! loses a job, and no orderly restart repeats one.
+//! Workers wait in blocking pops at one node, while numbered jobs are pushed at another node.
+//! Killing the workers' node must not lose a job, and restarting it gracefully must not deliver a
+//! job twice.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,11 +14,12 @@ use crate::support::processes::{Nodes, info_number, wait_for};
 const WORKERS: usize = 16;
 const RESTARTS: usize = 4;
 
-/// Every delivery may happen to be confirmed just before each kill. Such a run proves nothing, so it
-/// is repeated, at most this many times.
+/// The maximum number of runs of the test. By chance, every popped job may already be confirmed at
+/// each kill. Such a run does not exercise redelivery, so the test is repeated.
 const RUNS_MAX: usize = 10;
 
-/// The producer pushes this many jobs at a time, and the workers take as many between two restarts.
+/// The number of jobs that the producer pushes at a time. The workers pop the same number between
+/// two restarts.
 const ROUND_JOBS: usize = 100;
 
 /// What the producer and the workers share.
@@ -72,7 +74,8 @@ impl Drop for EndOnDrop<'_> {
     }
 }
 
-/// Whether the list is empty and no element can return to it.
+/// Whether the list is empty, and no popped job is still unconfirmed. An unconfirmed job could be
+/// put back into the list.
 fn is_drained(connection: &mut redis::Connection) -> Option<bool> {
     // `INFO` shows only what the node has applied, so it is sent between two linearizable reads.
     let len_before: usize = connection.llen("jobs").ok()?;
@@ -91,8 +94,8 @@ struct Outcome {
     returned: u64,
 }
 
-/// Stops the workers' node with `stop` several times, the first time while it is the leader. Each
-/// stop comes just after the node had unconfirmed deliveries.
+/// Stops the workers' node with `stop` several times, the first time while it is the leader. Before
+/// each stop, the test waits until the node has popped jobs whose delivery is not yet confirmed.
 fn work_through_restarts(stop: fn(&mut Nodes, usize)) -> Outcome {
     let mut nodes = Nodes::start();
     let first_leader = nodes.leadership();

@@ -14,7 +14,8 @@ use crate::support::processes::{Nodes, PATIENCE, Start, is_simulated, wait_for};
 
 const LATE_MAX: Duration = Duration::from_secs(1);
 
-/// If a write and a read take longer than this, they ran into an outage, which does not count as late expiry.
+/// If the test's write and read together take longer than this, the test assumes that the cluster
+/// was unavailable. Such an outage does not count towards the lateness of an expiry.
 const OUTAGE_MIN: Duration = Duration::from_millis(100);
 
 fn number_from(variable: &str) -> Option<u64> {
@@ -58,7 +59,8 @@ fn watch_keys(mut clerk: Clerk, mut random: fastrand::Rng, is_over: impl Fn() ->
         let answers = clerk.execute_until(gets, began + PATIENCE).unwrap();
         let answered = Instant::now();
         if keys.iter().any(|key| !key.is_gone && began > key.latest + key.outages + LATE_MAX / 2) {
-            // A stalled disk is also an outage, but only a write detects it.
+            // A key is overdue. The reason may be a stalled disk, which counts as an outage but
+            // does not delay reads. So make a write to detect it.
             clerk.put("probe", "");
         }
         let took = began.elapsed();
@@ -85,8 +87,8 @@ fn watch_keys(mut clerk: Clerk, mut random: fastrand::Rng, is_over: impl Fn() ->
     println!("{count} keys; the latest was seen {latest:?} after its time, outages included");
 }
 
-/// Repeatedly acquires a lock, and releases it or lets it expire. Returns each fencing number with the interval in
-/// which the lock was held.
+/// Repeatedly acquires a lock, and releases it or lets it expire. Returns the fencing number of
+/// each acquisition, together with the interval in which the lock was held.
 fn hold_lock(mut clerk: Clerk, is_over: impl Fn() -> bool) -> Vec<(u64, Instant, Instant)> {
     let mut held = Vec::new();
     while !is_over() {
@@ -116,7 +118,8 @@ fn keys_and_locks_expire_on_time_through_failovers_with_wrong_clocks() {
 }
 
 fn check_expiry_through_failovers(clock: Clock) {
-    // In virtual time, one seed must replay both the clocks and the order of the threads.
+    // In virtual time, use the simulation's seed. That one seed then reproduces both the clock
+    // offsets and the order of the threads.
     let unless_requested =
         if is_simulated() { virtual_time::DEFAULT_SEED } else { fastrand::u64(..) };
     let seed = virtual_time::requested_seed().unwrap_or(unless_requested);
@@ -230,7 +233,8 @@ fn nodes_with_one_clock_ahead() -> Nodes {
     nodes
 }
 
-/// Sets each of the `keys` to expire in an hour by the right clock, and checks that it has that long.
+/// Sets each of the `keys` to expire at an absolute time one hour ahead of the correct clock.
+/// Checks that each key's time to live is then about an hour.
 #[track_caller]
 fn assert_absolute_expiries_hold(
     redis: &mut redis::Connection,

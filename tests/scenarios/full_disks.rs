@@ -25,7 +25,8 @@ const SEGMENT_BYTES: u64 = 1 << 20;
 const VALUE_BYTES: usize = 16 << 10;
 const WRITERS: u64 = 4;
 const KEYS_EACH: u64 = 16;
-/// More than the disks hold, so that these writes succeed only if the logs are compacted.
+/// The number of MiB that the test writes first. It is more than the disks hold, so these writes
+/// succeed only if the logs are compacted.
 const WRITTEN_FIRST_MIB: u64 = 100;
 /// If no write succeeds for this long, the disks are full.
 const FULL_AFTER: Duration = Duration::from_millis(1500);
@@ -71,7 +72,8 @@ impl Disks {
         }
     }
 
-    /// Calls `action`, whose writes and deletions concern the disk of node `id`.
+    /// Calls `action`. In virtual time, the files that `action` writes or deletes are on the
+    /// simulated disk of node `id`.
     fn on_disk_of(&self, id: usize, action: impl FnOnce()) {
         match self {
             Self::Simulated => host_of(id).enter(action),
@@ -95,7 +97,8 @@ struct SmallDisks {
 }
 
 impl SmallDisks {
-    /// Mounts them on `dir/node-1` to `dir/node-3`, as root, or in a user namespace.
+    /// Mounts the three file systems on `dir/node-1` to `dir/node-3`. That needs either root or a
+    /// user namespace.
     fn mount(dir: &Path) -> Result<Self, String> {
         for id in 1..=3 {
             fs::create_dir_all(dir.join(format!("node-{id}"))).expect("a directory");
@@ -283,7 +286,8 @@ fn fill_and_free_disks() {
         eprintln!("{} writes, {} refused on the way", seen.acknowledged(), seen.refused());
         let cycles =
             std::env::var("OARLOCK_FULL_CYCLES").map_or(2, |n| n.parse().expect("a number"));
-        // Because of this key the leader appends tick entries, which full disks reject.
+        // While a key has a time to live, the leader periodically appends entries that advance the
+        // store's clock. The full disks will reject those entries too.
         wait_for("a write", || nodes.redis(1).set_ex::<_, _, ()>("lease", "1", 100_000).ok());
         for cycle in 1..=cycles {
             fill_up(&disks, &nodes, &seen);
@@ -395,7 +399,8 @@ fn fill_disks_with_queue_and_drain_it() {
         String::from_utf8_lossy(&health.stdout).contains("disk_limit_near").then_some(())
     });
 
-    // Workers that retry each job rewrite the data several times before the queue shrinks.
+    // Simulate workers that retry each job. They write the queue's data several times over before
+    // the queue shrinks.
     for _ in 0..5 * pushed {
         let _: Vec<u8> = redis.rpoplpush("jobs", "jobs").unwrap();
         let () = redis.hset("unacked", "tag", &job).unwrap();

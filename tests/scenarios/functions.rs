@@ -1,4 +1,5 @@
-//! Libraries of functions: in new groups, at an old level, and in dumps.
+//! Tests of Redis function libraries (`FUNCTION`): in newly added groups, at an old feature level,
+//! and in dumps.
 
 use redis::Commands as _;
 
@@ -73,7 +74,8 @@ fn all_libraries_that_have_loaded_are_restored_and_their_steps_have_a_limit() {
     redis::cmd("FUNCTION").arg("RESTORE").arg(&dump).exec(redis).unwrap();
     assert_eq!(query(redis, "FUNCTION DUMP"), Ok(dump));
 
-    // The cache makes these loads fast, but their steps are still charged.
+    // These loads are fast, because the library is cached. Each load must still be charged its full
+    // cost against the limit of `script-max-steps`.
     let mut transaction = redis::pipe();
     for _ in 0..600 {
         transaction.atomic().cmd("FUNCTION").arg("RESTORE").arg(&dump_of_first).arg("FLUSH");

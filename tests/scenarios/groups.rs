@@ -250,7 +250,8 @@ fn the_rules_of_redis_cluster_apply_only_while_there_are_several_groups() {
     run_at(nodes, 1, "group remove 2");
     wait_for("a command may span slots again", || query::<()>(redis, "MSET a 1 b 2").ok());
 
-    // A restart must not replay a placement that still has the group.
+    // The node must take a snapshot after the removal. Otherwise a restart would replay older log
+    // entries, whose placement of replicas still includes the removed group.
     wait_for("the group's removal", || (!nodes.dir_of(1).join("group-2").exists()).then_some(()));
     let index_of = |file: std::fs::DirEntry| {
         file.file_name().to_str()?.strip_suffix(".snap")?.split('-').nth(1)?.parse::<u64>().ok()
@@ -265,8 +266,9 @@ fn expiry_watches_and_fencing_numbers_stay_correct_across_a_move() {
     let watcher = &mut nodes.redis(1);
     let other = &mut nodes.redis(2);
 
-    // The new group's log will be shorter, so fencing numbers taken only from its indexes would
-    // decrease.
+    // A lock's fencing number derives from the log index. The new group's log will be shorter than
+    // this one, so the numbers would decrease after the migration if they depended only on that
+    // index.
     lengthen_log(watcher, 200);
     execute(watcher, "SET {a}short 1 PX 3000");
     execute(watcher, "WATCH {a}w");
@@ -277,7 +279,8 @@ fn expiry_watches_and_fencing_numbers_stay_correct_across_a_move() {
     assert!(fencing_number(nodes, 3, "{a}lock") > fencing_number_before);
     check_time_to_live(watcher);
 
-    // The watch from before the move fails, although the new owner has a newer watch of that key.
+    // The transaction that began its `WATCH` before the migration must abort. That must hold even
+    // though another client has since watched the same key at the new group.
     for line in ["SET {a}w 1", "DEL {a}w", "WATCH {a}w"] {
         execute(other, line);
     }
@@ -294,7 +297,8 @@ fn expiry_watches_and_fencing_numbers_stay_correct_across_a_move() {
 fn a_move_continues_after_all_nodes_were_killed_and_groups_follow_membership_changes() {
     let mut nodes = filled_cluster();
 
-    // Kill all nodes once group 1 no longer owns all 16384 slots.
+    // Kill all nodes in the middle of the migration: as soon as group 1 no longer owns all 16384
+    // slots.
     let mut adding = oarlock(["group", "add", "--addr", &nodes.client_addr(1)]).spawn().unwrap();
     wait_for("some slots have moved", || {
         let list = run_at(&nodes, 1, "group list");

@@ -20,7 +20,8 @@ struct Roles {
 }
 
 impl Roles {
-    /// Waits until the leaders are spread, as they stay from then on: group 2 gets the node after the leader of group 1.
+    /// Waits until leader balancing has finished, so that the leaders no longer change. Group 2 is
+    /// then led by the node whose id follows that of the leader of group 1.
     fn wait_for(nodes: &Nodes) -> Self {
         wait_for("the leaders are spread", || {
             let leader_in = |row: &str| {
@@ -67,7 +68,8 @@ fn a_deleted_user_gets_nothing_at_a_node_that_is_cut_off_from_the_first_group() 
     execute(&mut admin, "ACL DELUSER app");
     assert!(app.incr::<_, _, u64>(OF_SECOND, 1).is_err());
 
-    // The node still serves the other group, and reads the users from that group.
+    // The node is cut off from the leader of group 1, but still serves group 2. It learns of the
+    // changed users through group 2.
     wait_for("the node serves", || other.get::<_, u64>(OF_SECOND).ok());
     wait_for("the node knows", || {
         let error = query::<()>(&mut nodes.redis(roles.follower), "AUTH app a").err()?;
@@ -178,7 +180,8 @@ fn a_node_that_waits_for_its_first_snapshot_serves_its_workers_and_is_not_ready(
     execute(&mut nodes.redis(leader), "SET raised yes");
     nodes.kill(behind);
 
-    // After their restart, the other nodes no longer retain log entries for this node.
+    // Restart the other nodes, so that they no longer retain log entries for the lagging node. It
+    // then needs a snapshot.
     let mut producer = nodes.redis(leader);
     for key in 0..8 {
         let () = producer.set(key, vec![b'x'; 64 << 10]).unwrap();

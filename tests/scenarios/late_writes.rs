@@ -11,7 +11,8 @@ use redis::Commands as _;
 use crate::links::Links;
 use crate::support::processes::{Nodes, wait_for};
 
-/// Longer than the process pauses and network silences that a node tolerates.
+/// The length of an injected outage. It is longer than any process pause or network silence that a
+/// node tolerates.
 const OUTAGE: Duration = Duration::from_secs(4);
 
 fn write_until_answered(nodes: &Nodes, id: usize, key: &str, value: &str) {
@@ -54,8 +55,8 @@ fn a_long_pipeline_behind_a_blocked_pop_is_executed_only_if_its_client_still_wai
     let [mut leaving, staying] =
         [(); 2].map(|()| TcpStream::connect(nodes.client_addr(leader)).unwrap());
 
-    // Most of the bytes stay in the client's socket buffer, and the end of the stream is queued
-    // behind them.
+    // Most of the pipeline stays in the client's socket buffer. The client's FIN is queued behind
+    // those bytes, so the node does not see at once that the client has closed the connection.
     leaving.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
     _ = leaving.write_all(pipeline("left").as_bytes());
     drop(leaving);

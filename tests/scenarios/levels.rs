@@ -10,7 +10,8 @@ use serde_json::json;
 
 use crate::support::processes::{Nodes, Start, run_err, run_ok, wait_for};
 
-/// A wrapper for a node's command line that makes the node hold back the feature level.
+/// A wrapper command that starts a node with `--hold-level`, which keeps the cluster from raising
+/// its feature level.
 fn holding() -> Vec<String> {
     ["sh", "-c", r#"exec "$0" "$@" --hold-level 1"#].map(str::to_owned).to_vec()
 }
@@ -68,7 +69,8 @@ fn a_new_cluster_refuses_a_node_of_a_lower_level_and_its_backup_keeps_the_level(
     assert!(error.contains("at level 4, but node 4 holds level 1"), "{error}");
     assert!(!run_ok(&["member", "list", "--addr", &addr]).contains("learner"));
 
-    // The restored node holds level 1, so its level can come only from the backup.
+    // The restored node runs with `--hold-level 1`, so it cannot raise the feature level itself. A
+    // higher level can only come from the backup.
     let restored = nodes.new_place();
     let dir = nodes.dir_of(restored).display().to_string();
     run_ok(&["backup", &dir, "--addr", &addr]);

@@ -1,8 +1,9 @@
 //! The usual cluster behind proxies, which cut or slow the link between two nodes.
 //!
-//! A node listens on [`NODE_HOST`], and a proxy of the test listens at its peer address. The proxy reads the
-//! connecting node's id and the lane from the hello message, so the nodes must have no secret. Clients and tools
-//! reach the nodes directly.
+//! A node listens on [`NODE_HOST`], and a proxy of the test listens at its peer address. The proxy
+//! reads the hello message of each connection, which gives the connecting node's id and the *lane*:
+//! the class of traffic that the connection carries. The proxy can read that message only if the
+//! nodes have no cluster secret. Clients and tools reach the nodes directly.
 //!
 //! Bytes that are held back arrive when the link is healed, as TCP's retransmissions would.
 
@@ -21,7 +22,8 @@ use crate::support::processes::{Nodes, Start, wait_for};
 /// Where the nodes listen. Their peer addresses have the same ports on 127.0.0.1.
 const NODE_HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
-/// The length of a node's hello, and the offsets of two fields, as `oarlock::rpc::tcp` lists them.
+/// The length of the hello message with which a node opens a connection, and the offsets of two of
+/// its fields. `oarlock::rpc::tcp` documents the layout.
 const HELLO_LEN: usize = 36;
 const DIALER_AT: usize = 18;
 const LANE_AT: usize = 34;
@@ -76,7 +78,8 @@ impl Links {
         self.flows.link(from, to, lane).cut();
     }
 
-    /// Delays each read of up to 64 KiB that node `from` sends to node `to`.
+    /// Slows the traffic from node `from` to node `to`. The proxy forwards it in chunks of up to 64
+    /// KiB, and delays each chunk by `delay`.
     pub(crate) fn slow(&self, from: usize, to: usize, delay: Duration) {
         for lane in LANES {
             self.flows.link(from, to, lane).slow(delay);

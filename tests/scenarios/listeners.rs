@@ -8,7 +8,8 @@ use redis::{Commands as _, Connection, ErrorKind, RedisResult, ServerErrorKind};
 use crate::groups::wait_for_keys_per_group;
 use crate::support::processes::{Nodes, run_ok, wait_for};
 
-/// Three nodes at the level that has lists, their leader, and a follower.
+/// Starts three nodes at a feature level that supports lists. Returns the nodes, the leader's id,
+/// and a follower's id.
 fn cluster() -> (Nodes, usize, usize) {
     let nodes = Nodes::start();
     let leader = nodes.leader();

@@ -1,5 +1,6 @@
-//! Large and long commands of several clients: each takes effect once and in its client's order,
-//! however often the store postpones it.
+//! Tests large and slow commands from several clients. The store may postpone such a command to a
+//! later log entry. However often that happens, each command must take effect once, and in the
+//! order in which its client sent it.
 
 use std::thread;
 
@@ -8,7 +9,8 @@ use redis::{Commands as _, Connection, Pipeline};
 use crate::groups::wait_for_keys_per_group;
 use crate::support::processes::{Nodes, info_number, run_ok, wait_for};
 
-/// Increments its key, and does more work than the fast attempt at a command allows.
+/// A script that increments its key, and then loops. The store first tries each command with a
+/// small work budget. This script exceeds that budget, so the store postpones it.
 const LONG_SCRIPT: &str = "local n = redis.call('incr', KEYS[1]) for i = 1, 300000 do end return n";
 
 const ROUNDS: usize = 2;
@@ -17,24 +19,28 @@ fn add_long_script(pipeline: &mut Pipeline, counter: &str) {
     pipeline.cmd("EVAL").arg(LONG_SCRIPT).arg(1).arg(counter);
 }
 
-/// Adds large writes. An entry ends after 16 MiB, so the last of them goes with another.
+/// Adds six writes of 4 MB each. A log entry is limited to 16 MiB, so the last writes go into
+/// another entry.
 fn add_large_commands(pipeline: &mut Pipeline, large: &str) {
     for _ in 0..6 {
         pipeline.del(large).ignore().setrange(large, 4_000_000, "x").ignore();
     }
 }
 
-/// A transaction that increments `counter` twice, and does more work than its fast attempt allows.
+/// A transaction that increments `counter` twice. It exceeds the work budget of the store's first
+/// attempt, so the store postpones it.
 fn long_transaction(counter: &str) -> Pipeline {
     let mut transaction = redis::pipe();
     add_long_script(transaction.atomic().incr(counter, 1), counter);
     transaction
 }
 
-/// Checks that the store postpones each kind of command of this test, even for its only client.
+/// Checks that the store postpones each kind of command that this test uses, even when there is
+/// only one client.
 ///
-/// A pipeline that is executed at once takes one entry of the log, and a postponed command takes
-/// another. The store counts steps and bytes, so the result does not depend on the machine.
+/// The check counts log entries. A pipeline that is executed at once takes one entry, and a
+/// postponed command takes an additional one. The store measures work in abstract steps and in
+/// bytes, and not in time, so the result does not depend on the machine.
 fn assert_that_the_commands_are_postponed(nodes: &Nodes) {
     // `INFO` shows the log of the first group, which has this key.
     let key = "{b} alone";
@@ -49,9 +55,11 @@ fn assert_that_the_commands_are_postponed(nodes: &Nodes) {
         })
     };
     let mut redis = nodes.redis(1);
-    // Level 1 postpones nothing, and a cluster begins there if one of its nodes is slow to start.
+    // Wait for feature level 2, because level 1 never postpones a command. A new cluster begins at
+    // level 1 if one of its nodes is slow to start.
     wait_for("level 2", || info_number(&mut redis, "raft_level").filter(|&level| level >= 2));
-    // The first write also waits for the entries that begin a cluster and a session.
+    // Make one write before counting entries. It waits for the entries that bootstrap the cluster
+    // and open a session, so those are not counted.
     let () = redis.del(key).unwrap();
     for (kind, pipeline) in
         [("script", script), ("transaction", long_transaction(key)), ("large", large)]
@@ -64,8 +72,8 @@ fn assert_that_the_commands_are_postponed(nodes: &Nodes) {
     let () = redis.del(key).unwrap();
 }
 
-/// Sends one pipeline of long scripts, transactions and plain commands that all count on `counter`,
-/// with large commands on `large` in between.
+/// Sends one pipeline of slow scripts, transactions and plain commands, all of which increment
+/// `counter`. Large writes to the key `large` are mixed in between them.
 fn count_in_one_pipeline(redis: &mut Connection, counter: &str, large: &str) {
     let mut pipeline = redis::pipe();
     for _ in 0..ROUNDS {

@@ -42,10 +42,12 @@ fn a_node_reports_its_lost_directory_and_the_suggested_command_replaces_it() {
     nodes.kill(lost);
     fs::remove_dir_all(nodes.dir_of(lost)).expect("its directory");
     nodes.start_node(lost);
-    // Until the leader reaches the node, the node only knows that a cluster exists.
+    // Wait for the advice. The node can give it only once the leader has contacted it. Until then,
+    // the node only knows that a cluster exists.
     let advice = format!("oarlock member replace {lost} 4=");
     wait_for("what to do", || trouble(&nodes, lost).filter(|said| said.contains(&advice)));
-    // The leader learns it later than the node, from the node's reply.
+    // The leader learns of the lost directory from the node's reply, and so logs it a little later
+    // than the node does.
     let line = format!("node {lost} has lost what it had on disk");
     wait_for("the leader's error", || nodes.log(leader).text().contains(&line).then_some(()));
     let new = nodes.start_joining();
@@ -134,7 +136,8 @@ fn nodes_with_a_different_member_list_do_not_bootstrap_a_second_cluster() {
     assert_eq!(found, "value");
 }
 
-/// Node 3 has run alone, and the cluster's id comes from the lists, which differ.
+/// Node 3 has run as a cluster of its own. A cluster's id is derived from its member list, so node
+/// 3 has a different cluster id than nodes 1 and 2 expect, and refuses them.
 #[virtual_time::test]
 fn nodes_refused_by_a_listed_node_do_not_bootstrap_and_no_suggested_fix_removes_that_node() {
     let mut nodes = Nodes::start();

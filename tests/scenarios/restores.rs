@@ -158,7 +158,9 @@ fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
     redis.set::<_, _, ()>("key", "v").unwrap();
     let lost_moment = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
 
-    // A node archives its last archived entry and all later ones again, so a lagging node would leave no gap.
+    // Wait until every node has archived a later write. After an interruption, a node resumes from
+    // its last archived entry. So a node that lagged behind would fill in the gap that this test
+    // wants to create.
     redis.set::<_, _, ()>("key", "marker").unwrap();
     let archive =
         fs::read_dir(&backup_dir).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
@@ -292,7 +294,8 @@ impl<F: Fn(String)> Observer for OnProgress<F> {
 #[virtual_time::test]
 fn a_newest_file_that_was_cut_off_is_refused_and_a_torn_write_is_named() {
     let (mut nodes, backup_dir) = archiving_nodes();
-    // At this point the backup alone may contain all entries, so truncating the archive would lose none.
+    // Wait until a restore needs the archive. Before that, the backup alone may contain all
+    // entries, and truncating the archive would lose nothing.
     wait_until_restorable(&backup_dir);
     (1..=3).for_each(|id| nodes.kill(id));
     let files = files_in(&archived(&backup_dir, 1));
@@ -379,7 +382,8 @@ fn a_truncated_log_is_distinguished_from_a_growing_one_regardless_of_the_clock()
 #[virtual_time::test]
 fn a_refused_group_removal_does_not_extend_the_restorable_time_range() {
     let (mut nodes, backup_dir) = archiving_nodes();
-    // A refused removal stays in the log, as a cancelled one does.
+    // Request the removal of a group that does not exist. The request is refused, but its entry
+    // stays in the log, like that of a cancelled removal.
     let node = TcpEnd::connect(EndOptions::client(nodes.client_addr(1))).unwrap();
     let removal = GroupsCall(Some((1, GroupChange::Remove(GroupId(2)))));
     let reply = ask(&node, GROUPS_CALL, &removal, Instant::now() + PATIENCE);

@@ -1,4 +1,5 @@
-//! What fits below `maxmemory`, and who may add to a full store, as clients see it.
+//! Tests the memory limit from the clients' side: how much data fits below `maxmemory`, and which
+//! commands may still add data to a full store.
 
 use redis::Commands as _;
 

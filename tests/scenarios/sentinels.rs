@@ -1,5 +1,5 @@
-//! The named master, its failovers, and the Sentinel address. The command sequences are those of real
-//! clients.
+//! Tests the Sentinel interface: which node it names as the master, how that changes in a failover,
+//! and the Sentinel address. The command sequences are those of real clients.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -68,7 +68,8 @@ impl Scene {
         (1..=3).find(|id| self.nodes.client_addr(*id) == host_and_port.join(":")).unwrap()
     }
 
-    /// The old and the new master in the next announcement for the master `name`.
+    /// Waits for the next Sentinel announcement that the master `name` has switched. Returns the
+    /// ids of the old and the new master.
     fn next_switch(&self, subscriber: &mut Connection, name: &str) -> (usize, usize) {
         loop {
             let (channel, text) = next_message(subscriber);

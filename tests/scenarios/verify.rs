@@ -55,7 +55,8 @@ fn failed_backup(nodes: &Nodes, id: usize) -> String {
     String::from_utf8_lossy(&backup.stderr).into_owned()
 }
 
-/// Changes the text `right` to `wrong` in the log of a stopped node, under valid checksums.
+/// Replaces the text `right` with `wrong` in the log of a stopped node. The checksums stay valid,
+/// so the node does not notice the change.
 fn falsify(dir: &Path, right: &[u8], wrong: &[u8]) {
     let node_id = DiskPersister::read_identity(dir).unwrap().unwrap().node_id;
     let mut disk = DiskPersister::open(dir, DiskOptions::new(node_id)).unwrap();
@@ -178,7 +179,8 @@ fn a_slot_move_copies_no_corrupt_value_to_the_new_group() {
     wait_for("a write", || nodes.redis(1).set::<_, _, ()>("bar", "small").ok());
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
 
-    // The slot of `bar` has stayed in group 1. No snapshot that those moves have caused has this value.
+    // The slot of `bar` has stayed in group 1. Write the value only now, so that it is in none of
+    // the snapshots that the slot migration has triggered.
     let value = vec![b'x'; 256 << 10];
     wait_for("a write", || nodes.redis(1).set::<_, _, ()>("bar", &value).ok());
 

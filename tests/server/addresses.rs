@@ -1,6 +1,6 @@
-//! Addresses as users type them: the usual spellings work, and an impossible address is refused
-//! with a message that shows the right form. An address at which the node does not listen is
-//! refused too, so that the nodes find each other after every restart.
+//! Tests addresses as users type them. The usual spellings work, and an invalid address is refused
+//! with a message that shows the right form. A node also refuses to announce an address at which it
+//! does not listen, because the other nodes could not find it there after a restart.
 
 use std::net::TcpStream;
 

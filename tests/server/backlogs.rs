@@ -108,7 +108,8 @@ fn others_wait_for_a_long_command_and_their_locks_hold() {
 
     let began = Instant::now();
     thread::scope(|scope| {
-        // The script is repeated with more work until it has outlasted the locks.
+        // Repeat the script with twice the work each time, until one execution takes longer than
+        // the locks' time to live.
         let worker = scope.spawn(move || {
             let mut rounds = 250_000;
             loop {
@@ -130,7 +131,8 @@ fn others_wait_for_a_long_command_and_their_locks_hold() {
                 renewal.expire(id, LOCK_SECONDS.cast_signed()).exists("done");
                 let mut sent_at = Duration::ZERO;
                 wait_for("the long command", || {
-                    // As on a shared connection, the renewal may wait behind another write.
+                    // Send another write first. On a connection that an application shares, the
+                    // lock's renewal may be queued behind such a write.
                     let () = holder.set("other", 1).unwrap();
                     let previous = std::mem::replace(&mut sent_at, began.elapsed());
                     let (is_held, is_done): (bool, bool) = renewal.query(&mut holder).unwrap();

@@ -1,5 +1,5 @@
-//! The Unix group of a backup directory can read the backups if it can read that directory. Other users
-//! cannot.
+//! Tests the file permissions of backups. If the backup directory is readable by its Unix group,
+//! then the backups in it are readable by that group too. Other users can never read them.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
@@ -30,8 +30,8 @@ fn set_mode(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
 
-/// `path` and everything below it, each with its group and with the permissions of that group and of
-/// other users.
+/// Lists `path` and everything below it. Each item has the path, its Unix group, and its permission
+/// bits for the group and for other users.
 fn rights_in(path: &Path) -> Vec<(PathBuf, u32, u32)> {
     let Ok(metadata) = path.symlink_metadata() else { return Vec::new() };
     let below = fs::read_dir(path).into_iter().flatten().flatten();
@@ -66,7 +66,8 @@ impl Site {
         site
     }
 
-    /// A site whose node will run as a user outside the group of its directory for backups.
+    /// A setup in which the node runs as a user who owns the backup directory, but is not a member
+    /// of that directory's Unix group.
     fn for_other_user(mode: u32) -> Self {
         let site = Self::new(mode);
         chown(site.dir.path(), Some(NODE_USER), None).unwrap();
@@ -92,7 +93,8 @@ impl Site {
         wait_for("a write", || redis_at(self.addrs.client).set::<_, _, ()>("k", "v").ok());
     }
 
-    /// Starts the node as [`NODE_USER`], who may lack access to the program in its build directory.
+    /// Starts the node as [`NODE_USER`]. That user may be unable to access the executable in its
+    /// build directory.
     fn start_as_other_user(&mut self, flags: &[&str]) {
         let copy = self.dir.path().join("oarlock");
         let mut copying = std::process::Command::new("install");
@@ -119,7 +121,8 @@ impl Site {
         self.contents().into_iter().find(|path| path.to_str().unwrap().contains(".archive-"))
     }
 
-    /// A node that stops while it verifies a backup may leave that under its temporary name.
+    /// The paths in the backup directory, except for those that end in `.incomplete`. A node that
+    /// stops while it verifies a backup may leave the backup under that temporary name.
     fn contents(&self) -> Vec<PathBuf> {
         let paths = fs::read_dir(self.backup_dir()).unwrap().map(|entry| entry.unwrap().path());
         paths.filter(|path| path.extension().is_none_or(|it| it != "incomplete")).collect()

@@ -225,8 +225,9 @@ fn field<'a>(fields: &mut &'a [u8]) -> &'a [u8] {
     field
 }
 
-/// The mock has separate requests to create and to change a znode, keeps its sessions until they
-/// are closed, and holds back a request until another one arrives.
+/// Runs the benchmark against a mock of ZooKeeper. Like the real server, the mock has separate
+/// requests to create and to change a znode, and keeps sessions until they are closed. It also
+/// holds back one request until another request arrives.
 #[test]
 fn znodes_are_there_before_puts_are_measured_and_sessions_are_closed() {
     const CLIENTS: usize = 3;

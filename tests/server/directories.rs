@@ -141,7 +141,8 @@ fn a_damaged_snapshot_is_inspected_piece_by_piece() {
     fs::write(&snapshot, bytes).unwrap();
     let error = run_err(&["snapshot", "inspect", snapshot.to_str().unwrap()]);
     assert!(error.contains("1 defects"), "{error}");
-    // The log reaches back to its beginning, so a node starts all the same.
+    // The log still has all entries from index 1 on, so a node can start despite the damaged
+    // snapshot.
     let error = err(&log("verify", &dir, &[]));
     assert!(error.contains("a node can start despite them"), "{error}");
 }

@@ -1,4 +1,5 @@
-//! Whole nodes in the process of the test: they start, stop and start again without a program around them.
+//! Runs whole nodes inside the test's process, through the library. They start, stop and restart
+//! without the `oarlock` executable.
 
 use std::fs::Permissions;
 use std::io::{Read as _, Write as _};
@@ -157,7 +158,8 @@ fn a_node_that_has_ended_answers_no_probe_on_an_earlier_connection() {
     let config = three_listed(dir.path()).remove(0);
     let server = Server::start(config.clone()).unwrap();
     let mut earlier = TcpStream::connect(config.http_addr.as_ref().unwrap()).unwrap();
-    // Connections are accepted in order, so this answer shows that the node has the earlier one.
+    // The node accepts connections in order. So the reply on this new connection shows that the
+    // node has also accepted the connection `earlier`.
     assert!(http_get(&config, "/livez").starts_with("HTTP/1.1 200"));
     server.shutdown().unwrap();
 
@@ -179,7 +181,8 @@ fn a_node_that_fails_to_start_says_why_and_keeps_nothing() {
     assert!(matches!(error, Error::Start(StartError::Listen { .. })), "{error}");
     assert!(!error.is_restart_useless());
 
-    // The taken port is not used again: a child that another test is starting may share the listener.
+    // Restart on other ports. The occupied port may not be free yet, because a child process that
+    // another test is spawning may have inherited the listener.
     let mut again = Config::new(dir.path(), FixedMembers::new(1, "127.0.0.1:0", "127.0.0.1:0"));
     again.http_addr = config.http_addr;
     Server::start(again).unwrap().shutdown().unwrap();

@@ -30,8 +30,8 @@ fn eviction_keeps_the_limit_and_the_keys_that_are_read_and_all_replicas_agree() 
             if let Some(value) = query::<Option<String>>(redis, "GET hot").unwrap() {
                 assert_eq!(value, "stays");
             } else {
-                // The key's slot stays in group 1, and a new leader of that group knows nothing about the earlier
-                // reads.
+                // The key may be evicted only after a leader change. Its slot stays in group 1, but
+                // a new leader of that group does not know that the key was recently read.
                 let term_of_write = mem::replace(&mut term, nodes.leadership().term);
                 assert!(term > term_of_write, "round {round} has evicted the key that is read");
                 let () = redis.set("hot", "stays").unwrap();
@@ -79,8 +79,9 @@ fn health_finds_a_pause_but_no_fault_in_a_full_cache_and_an_import_evicts_nothin
     assert!(!health.contains("maxmemory"), "{health}");
 }
 
-/// Fills the slot of `tag` with small keys up to `share_bytes`, and displaces them by large values through `node`.
-/// Returns the most data that any node has had.
+/// Fills the hash slot of `tag` with about `share_bytes` of small keys. Then writes large values to
+/// that slot through `node`, so that the small keys must be evicted. Returns the peak size of the
+/// data on any node.
 fn peak_under_large_values(nodes: &Nodes, node: usize, tag: &str, share_bytes: u64) -> u64 {
     const WRITERS: usize = 4;
     const SMALL_BYTES: u64 = 20;
@@ -144,7 +145,8 @@ fn writers_wait_for_eviction_at_a_node_without_a_replica() {
         (1..=new).find(|id| !nodes.dir_of(*id).join("group-3").exists())
     });
 
-    // Group 2 has taken all slots from group 1, and group 3 the upper half, with the slot of this tag.
+    // By now, group 2 has taken over all slots from group 1, and group 3 has taken over the upper
+    // half of them. The slot of the tag `a` is in group 3.
     let peak = peak_under_large_values(&nodes, outsider, "a", 8_000_000);
     assert!((8_000_000..28_000_000).contains(&peak), "{peak}");
 }

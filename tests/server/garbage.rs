@@ -1,5 +1,5 @@
 //! Whatever bytes arrive on a node's two ports, the node survives, keeps its memory use bounded,
-//! and goes on serving. The targets of the fuzzer run here too, on their seeds.
+//! and goes on serving. This module also runs each fuzz target on its seed inputs.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -15,8 +15,8 @@ use crate::support::processes::{Nodes, wait_for};
 /// Fixes the sequence of inputs, and the node and port that each input goes to.
 const SEED: u64 = 1;
 const INPUTS: usize = 2000;
-/// An idle node uses about 10 MiB. A node that trusted one length field without a bound would
-/// allocate gigabytes.
+/// The limit on a node's resident memory in this test. An idle node uses about 10 MiB. A node that
+/// trusted a length field without checking it would allocate gigabytes.
 const RESIDENT_KIB_MAX: u64 = 300 << 10;
 
 /// The first message that a real node sends on a new connection.
@@ -53,7 +53,8 @@ fn frame(rng: &mut fastrand::Rng) -> Vec<u8> {
     body.extend(rng.u64(..).to_le_bytes());
     body.push(method.len() as u8);
     body.extend(method.as_bytes());
-    // The schema of a real message, and then lengths and numbers of all sizes.
+    // Begin the payload with a valid schema byte, so that the node goes on to decode it. Then add
+    // lengths and numbers of all sizes.
     body.push(1);
     for _ in 0..rng.usize(..12) {
         let number = rng.u64(..) >> rng.u32(..64);
@@ -156,7 +157,8 @@ fn garbage_on_both_ports_does_no_harm() {
     );
 }
 
-/// A seed that its parser refuses would leave the fuzzer at the parser's first check.
+/// Each seed input must be valid. From a seed that the parser rejects, the fuzzer would rarely get
+/// past the parser's first check.
 #[test]
 fn each_target_of_the_fuzzer_accepts_its_seeds() {
     for oarlock_parsers::Target { name, run, seeds } in oarlock_parsers::TARGETS {

@@ -1,10 +1,10 @@
-//! Runs one of three nodes under `strace`, which injects an error at every n-th system call of each
-//! kind that touches the node's log.
+//! Runs one of three nodes under `strace`, which makes the n-th system call of one kind on the
+//! node's log files fail. The test varies the kind of call and n.
 //!
 //! Goal: after the first failed write or sync, the node writes and acknowledges nothing more, and
-//! exits with a message. The exception is a harmless failure: of a call that is retried, or on a
-//! spare segment that is not needed yet. The node never hangs, the cluster goes on, and the
-//! directory opens afterwards.
+//! exits with a message. Two harmless failures are exempt: that of a call which is retried, and a
+//! failure on a preallocated log segment that is not in use yet. The node never hangs, the cluster
+//! goes on, and the directory opens afterwards.
 //!
 //! Method: two nodes run throughout. The third is restarted again and again on its own directory,
 //! each time with another injection. A default run tries a sample of the injections;
@@ -125,7 +125,8 @@ fn write(nodes: &Nodes, from: u64, count: u64) {
     }
 }
 
-/// The index up to which the other nodes believe the victim's log to be durable.
+/// The log index up to which the node under `strace` has acknowledged entries as durable, according
+/// to the other nodes.
 fn acknowledged(nodes: &Nodes) -> u64 {
     let status = wait_for("a status", || nodes.status(1));
     let members = status["members"].as_array().expect("members").clone();
@@ -134,8 +135,9 @@ fn acknowledged(nodes: &Nodes) -> u64 {
     of_victim.filter_map(|member| member["match_index"].as_u64()).max().unwrap_or(0)
 }
 
-/// Checks that the log is neither written nor synced after the first injected failure of a write or
-/// a sync of it. A spare segment does not count, because it is not part of the log yet.
+/// Checks that the node neither writes nor syncs its log after the first injected failure of a
+/// write or a sync of the log. Calls on a preallocated spare segment are ignored, because that
+/// segment is not part of the log yet.
 fn assert_nothing_follows(trace: &[String], what: &str) {
     let is_of_log = |line: &&String| line.contains("/wal-") || line.contains("/VOTE");
     let mut lines = trace.iter().filter(is_of_log);
@@ -149,8 +151,9 @@ fn assert_nothing_follows(trace: &[String], what: &str) {
     assert!(later.is_empty(), "{what}: after {failed}\n{later:#?}");
 }
 
-/// The calls of a trace, in the order in which they began. `strace` prints a call in two parts if
-/// another thread's call comes between, and the second part names no file; so the parts are joined.
+/// Splits the output of `strace` into system calls, in the order in which they began. `strace`
+/// prints a call in two parts if another thread's call comes in between. The second part does not
+/// name the file, so this function joins the two parts.
 fn calls(trace: &str) -> Vec<String> {
     let mut calls: Vec<String> = Vec::new();
     let mut begun: HashMap<&str, usize> = HashMap::new();
@@ -188,7 +191,8 @@ enum Fate {
     WentOn,
 }
 
-/// Runs the victim with one injection, from the node's start to its end.
+/// Runs the node under `strace` with one injected error, from the node's start until it exits or is
+/// stopped.
 fn inject(nodes: &mut Nodes, injection: Injection, written: &mut u64) -> Fate {
     let Injection { call, outcome, when } = injection;
     let what = format!("{call}:{outcome}:when={when}");

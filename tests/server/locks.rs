@@ -11,7 +11,9 @@ use crate::support::processes::{Nodes, oarlock, wait_for};
 /// Prints the fencing number, and waits for the end of its input.
 const JOB: &str = "echo $OARLOCK_FENCING_NUMBER; read line; exit 42";
 
-/// Prints the ids of the watchdog and of a process that ignores SIGTERM, has another session, and has lost its parent.
+/// A shell command that leaves behind a process which is hard to kill: it ignores SIGTERM, runs in
+/// another session, and is orphaned. The command prints the pid of that process, and the pid of the
+/// watchdog process that `oarlock lock` starts to supervise the command.
 const STUBBORN: &str =
     "trap '' TERM; echo $PPID $(setsid sleep 300 >/dev/null 2>&1 & echo $!); read line";
 
@@ -77,7 +79,7 @@ fn cluster() -> Nodes {
 #[test]
 fn the_second_holder_waits_through_renewals_and_a_fail_over() {
     let mut nodes = cluster();
-    // The first holder is given only the node that will be killed.
+    // The first holder of the lock is given only the address of the node that will be killed.
     let leader = nodes.leader();
     let mut first =
         Holder::spawn(oarlock(["lock", "job", "--addr", &nodes.client_addr(leader), "--"]), JOB);
@@ -205,7 +207,8 @@ fn a_loaded_script_releases_a_lock_in_a_transaction_after_all_nodes_were_killed(
 #[test]
 fn the_end_of_the_command_sends_no_hang_up_to_a_stopped_process_of_the_caller() {
     let nodes = cluster();
-    // The command ends only when the watchdog has had the time to leave the session.
+    // The command waits for up to about 5 s until its parent, the watchdog process of
+    // `oarlock lock`, has moved to a session of its own.
     let command = "until [ $(cut -d' ' -f6 /proc/$PPID/stat) = $PPID ] || [ $((n += 1)) = 500 ]; \
                    do sleep 0.01; done";
     let script = r#"sleep 300 & kill -STOP $!; "$0" lock job --addr "$1" -- sh -c "$2"

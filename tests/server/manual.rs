@@ -1,8 +1,9 @@
 //! Runs the commands in the manual's `console` blocks, and compares their output with the manual.
 //!
-//! Each page gets a new `oarlock cluster` in a network of its own, so its ports are those of the page. `…` stands for any
-//! text, or alone on a line for any lines. A block that needs other machines or a failure, or whose output depends on timing, is fenced
-//! as `console not-run`.
+//! Each page gets a new `oarlock cluster` in a network namespace of its own, so that the cluster
+//! can use the ports that the page shows. `…` stands for any text, or alone on a line for any
+//! lines. A block that needs other machines or a failure, or whose output depends on timing, is
+//! fenced as `console not-run`.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -49,8 +50,9 @@ fn blocks_of(page: &str) -> Vec<Block> {
     page.split("```console\n").skip(1).map(read).collect()
 }
 
-/// Like a person who follows the page, the test waits for a gateway to listen, and collects the output of a background
-/// client after the next command.
+/// Builds the shell script that runs the commands of `blocks`. Like a person who follows the page,
+/// the script waits until a gateway is listening. It collects the output of a background client
+/// after the next command.
 fn script_for(blocks: &[Block]) -> String {
     let mut script = PRELUDE.to_owned();
     for block in blocks {

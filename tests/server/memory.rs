@@ -17,7 +17,8 @@ fn a_node_adapts_when_its_memory_limit_is_lowered_and_raised() {
     const LAST_BIT: usize = 32_000_000;
     const HEADROOM_BYTES: u64 = 200 << 20;
 
-    // Without this flag the length of the log would cause snapshots, and hide the limit's effect.
+    // Raise `--snapshot-log-bytes`. Otherwise the length of the log would trigger snapshots, which
+    // would hide the effect of the memory limit.
     let mut cluster = Cluster::in_temp_dir(program(), tempfile::tempdir().unwrap());
     cluster.place(1, Addrs::free());
     let serve = cluster.serve(1).flag("--snapshot-log-bytes", 1 << 30);
@@ -90,7 +91,8 @@ fn one_entry_may_make_more_values_than_memory_holds() {
     for key in 0..BITMAPS {
         transaction.atomic().setbit(key, LAST_BIT, true);
     }
-    // The answer may come too late; the reads below show that the transaction took effect.
+    // Ignore the result, because the command may time out. The reads below show that the
+    // transaction took effect.
     _ = transaction.exec(&mut redis);
 
     (1..=3).for_each(|id| nodes.kill(id));
@@ -115,7 +117,8 @@ fn new_cluster_merges_more_data_than_fits_in_its_memory() {
     let leader = nodes.leader();
     run_at(&nodes, leader, "group add");
 
-    // Each short entry makes a long value, so the replay needs memory as well as the merge.
+    // Each `SETRANGE` is a short log entry that creates a large value. So replaying the log needs
+    // much memory too, and not only merging the groups.
     let redis = &mut nodes.redis(leader);
     for number in 0..VALUES {
         execute(redis, &format!("SETRANGE {number} {} x", VALUE_BYTES - 1));

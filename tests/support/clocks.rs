@@ -6,8 +6,9 @@ use oarlock_kernel::Host;
 
 use super::processes::is_simulated;
 
-/// Calls `start`, which must start its process through the wrapper command that it is given. That process's wall clock
-/// is ahead by `seconds`. In virtual time the process runs on `host`, and so also has that host's disk.
+/// Starts a process whose wall clock is ahead by `seconds`. The function `start` is given a wrapper
+/// command, and must start the process through that wrapper. In virtual time the process runs on
+/// the simulated `host`, and so also uses that host's disk.
 pub(crate) fn with_clock_ahead<T>(
     host: Host,
     seconds: i32,
@@ -23,10 +24,12 @@ pub(crate) fn with_clock_ahead<T>(
     }
 }
 
-/// The wrapper command for real time. It preloads libfaketime through `env`. The program `faketime` would start
-/// the node as a child, which a kill would not reach.
+/// The wrapper command that shifts a process's clock in real time. It preloads libfaketime through
+/// `env`. The program `faketime` is not used, because it would start the node as a child process,
+/// which the test's kill would not reach.
 pub(crate) fn clock_ahead_by(seconds: i32) -> Vec<String> {
-    // A killed node leaves these files behind, and `faketime` fails if it gets that node's process id.
+    // First remove libfaketime's shared-memory files for this process id. A killed node leaves them
+    // behind, and `faketime` fails if it later gets the same process id.
     let script = "rm -f /dev/shm/sem.faketime_sem_$$ /dev/shm/faketime_shm_$$ && \
                   exec faketime -m now printenv LD_PRELOAD";
     let library = Command::new("sh").args(["-c", script]).output().expect("a shell");

@@ -1,5 +1,6 @@
-//! Reserves the machine for one cluster, for processor-intensive tests. If they ran alongside eleven other clusters,
-//! their nodes would wait for a processor longer than the election and request time-outs.
+//! Lets a processor-intensive test reserve the machine for its cluster. If such a test ran
+//! alongside eleven other clusters, its nodes would wait for a processor for longer than the
+//! election and request time-outs.
 
 use std::thread::{self, ThreadId};
 
@@ -18,8 +19,9 @@ struct Users {
 /// A permit to run nodes, which is held until this value is dropped.
 pub(crate) struct Share(());
 
-/// Waits until no test has running nodes, including the caller's. Afterwards only this thread can acquire shares,
-/// until it has dropped all of them.
+/// Reserves the machine for the calling thread. Waits until no test has running nodes, so the
+/// caller must not have any either. Until the caller has dropped all its `Share`s, other threads
+/// cannot acquire one.
 pub(crate) fn reserve() -> Share {
     let mut users = USERS.lock();
     FREED.wait_while(&mut users, |users| users.shares > 0);
@@ -27,7 +29,9 @@ pub(crate) fn reserve() -> Share {
     Share(())
 }
 
-/// This takes precedence over waiting reservations, because a test may start a second cluster.
+/// Acquires a permit to run nodes. Waits only while another thread has the machine reserved, and
+/// not for threads that are still waiting to reserve it. Otherwise a test that starts a second
+/// cluster would deadlock with such a thread.
 pub(crate) fn share() -> Share {
     let me = thread::current().id();
     let mut users = USERS.lock();

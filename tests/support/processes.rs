@@ -136,8 +136,9 @@ impl DerefMut for Nodes {
 }
 
 impl Nodes {
-    /// Starts three new nodes, and waits until each has the log. Before that, a command may find no leader
-    /// in time, and a node that was late for the bootstrap counts in no election.
+    /// Starts three new nodes, and waits until each has received the leader's log. Without that
+    /// wait, a test's first command could time out for lack of a leader. Also, the vote of a node
+    /// that missed the bootstrap does not count until the node has the log.
     pub(crate) fn start() -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let nodes = Self::start_in(dir, Start::default());

@@ -4,7 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Callgrind counts a memory copy in proportion to its bytes, which says nothing about its duration.
+/// The functions whose instructions are left out of the count. Callgrind counts a memory copy in
+/// proportion to its bytes, which says nothing about its duration.
 const UNCOUNTED: [&str; 3] = ["memcpy", "memmove", "memset"];
 
 /// The instructions of one thread.
@@ -26,7 +27,8 @@ impl Callgrind {
         Self(tempfile::tempdir_in(parent).expect("the folder for the counts can be created"))
     }
 
-    /// The words to put before the server's command. It runs without counting at first, which is much faster.
+    /// The wrapper command that runs a server under callgrind. Instrumentation is off at first,
+    /// because the server runs much faster without it.
     pub(crate) fn wrapper(&self) -> Vec<String> {
         let words = "valgrind --quiet --tool=callgrind --fair-sched=yes --separate-threads=yes \
                      --instr-atstart=no --compress-strings=no --compress-pos=no";
@@ -39,7 +41,8 @@ impl Callgrind {
         format!("--vgdb-prefix={}/pipe", self.0.path().display())
     }
 
-    /// Runs `load` twice, and counts the second time, when Valgrind has translated the code.
+    /// Runs `load` twice, and counts the instructions of the second run. The first run is a
+    /// warm-up, in which Valgrind translates the code.
     pub(crate) fn count(&self, load: impl Fn()) -> Vec<Count> {
         self.order("instrumentation on");
         load();
@@ -65,7 +68,8 @@ impl Callgrind {
     }
 }
 
-/// Sums a `profile` in callgrind's format. The line after a `calls=` has the cost of the called function.
+/// Sums the instructions in a `profile` in callgrind's format. The line after a `calls=` line is
+/// skipped: it has the cost of the called function, which is also listed under that function.
 fn count_in(profile: &str) -> Count {
     let mut count = Count { instructions: 0, functions: String::new() };
     let mut is_counted = true;

@@ -22,7 +22,8 @@ pub(crate) const FAR_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 /// The most bytes that one read takes.
 const READ_BYTES: usize = 64 << 10;
 
-/// The epoll token of the stop signal. Listeners have the first tokens, and sockets the next.
+/// The epoll token of the stop signal. The listeners have the tokens from 0 up, and the sockets of
+/// the connections have the tokens after those.
 const STOP_TOKEN: u64 = u64::MAX;
 
 /// A running proxy. Dropping it stops the proxy and closes its connections.
@@ -39,7 +40,8 @@ impl DelayProxy {
         Self::listen(targets, delay, |_| (Ipv4Addr::LOCALHOST, 0))
     }
 
-    /// Like [`start`](Self::start), with the targets' own ports at [`FAR_HOST`]. A node can announce such an address.
+    /// Like [`start`](Self::start), but the proxy listens on [`FAR_HOST`], with the same port
+    /// number as each target. A node can announce such an address as its own.
     pub(crate) fn start_at_far_host(targets: &[u16], delay: Duration) -> io::Result<Self> {
         Self::listen(targets, delay, |target| (FAR_HOST, target))
     }
@@ -76,7 +78,8 @@ impl DelayProxy {
 
 impl Drop for DelayProxy {
     fn drop(&mut self) {
-        // The write fails only if the counter is full, which wakes the thread as well.
+        // Ignore the result. The write fails only if the counter of the `eventfd` is full, and in
+        // that case the thread is woken anyway.
         _ = rustix::io::write(&self.stop, &1u64.to_ne_bytes());
         _ = self.thread.take().map(JoinHandle::join);
     }
@@ -106,7 +109,8 @@ struct Pair {
 /// The delayed bytes for one socket.
 #[derive(Default)]
 struct DelayQueue {
-    /// Each piece with the time when it is due, oldest first. An empty piece ends the stream.
+    /// The chunks of data that are being delayed, oldest first, each with the time at which it must
+    /// be forwarded. An empty chunk marks the end of the stream.
     pieces: VecDeque<(Instant, Vec<u8>)>,
     /// How many bytes of the first piece are written.
     written: usize,

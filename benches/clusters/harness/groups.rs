@@ -16,8 +16,8 @@ use super::system::System;
 const SETTLED_WITHIN: Duration = Duration::from_secs(120);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
-/// Starts `size` nodes whose slots are divided among `count` groups. Each group has `replicas`, or
-/// else one on every node.
+/// Starts `size` nodes whose slots are divided among `count` groups. Each group has `replicas`
+/// replicas; with `None`, it has a replica on every node.
 pub(crate) fn start(size: usize, count: u16, replicas: Option<u8>, dir: &Path) -> Nodes {
     let nodes = Nodes::start(System::Oarlock, size, dir);
     if let Some(replicas) = replicas {
@@ -26,7 +26,8 @@ pub(crate) fn start(size: usize, count: u16, replicas: Option<u8>, dir: &Path) -
 
     let groups = Groups::fetch(&nodes);
     if count > 1 {
-        // Slots move only once if all groups come in one change, which `oarlock group` does not offer.
+        // Add all groups in one change, so that each slot migrates only once. `oarlock group`
+        // cannot do that, so make the RPC directly.
         let settled = groups.report().settled;
         let add = GroupsCall(Some((settled, GroupChange::Add(count - 1))));
         groups.call(&add).expect("the groups are added");
@@ -73,7 +74,8 @@ impl Groups {
         leaders
     }
 
-    /// Waits until `count` groups have their slots, and none of `size` nodes leads more than its share.
+    /// Waits until all `count` groups own their slots, and the groups' leaders are spread evenly
+    /// over the `size` nodes.
     fn wait_until_even(&self, size: usize, count: usize) {
         let deadline = Instant::now() + SETTLED_WITHIN;
         loop {

@@ -30,7 +30,7 @@ impl Figures {
     }
 }
 
-/// Runs the load. Returns `None` if it failed or an answer was wrong.
+/// Runs `oarlock bench` with `flags`. Returns `None` if the command failed or got a wrong reply.
 ///
 /// The nodes' processor time counts from the moment when the load has created its keys.
 fn run(nodes: &Nodes, flags: &[&str]) -> Option<Figures> {
@@ -59,8 +59,8 @@ fn run(nodes: &Nodes, flags: &[&str]) -> Option<Figures> {
     Some(Figures { json, server_us })
 }
 
-/// Runs the load for one turn of the plan, and panics if it fails. There is no warm-up, so the
-/// processor time and the answers cover the same period.
+/// Runs `oarlock bench` for the length of one measurement in `plan`, and panics if it fails. There
+/// is no warm-up, so that the processor time and the count of replies cover the same period.
 pub(crate) fn measure(plan: &Plan, nodes: &Nodes, flags: &[&str]) -> Figures {
     let seconds = plan.seconds.to_string();
     let all = [&["--seconds", &seconds, "--warmup", "0"], flags].concat();

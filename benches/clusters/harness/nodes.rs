@@ -194,7 +194,7 @@ impl Nodes {
     }
 
     fn wait_until_ready(&self) {
-        // Few keys, because the load creates every key first if the store is ZooKeeper.
+        // Use few keys, because against ZooKeeper `oarlock bench` first creates every key.
         let flags = ["--seconds", "0.05", "--warmup", "0", "--clients", "3", "--keys", "3"];
         let mut probe = self.bench_command(&flags);
         let polling = Polling::within(READY_WITHIN).every(Duration::from_millis(50));
@@ -203,7 +203,8 @@ impl Nodes {
         assert!(polling.find(answers).is_some(), "{:?} does not answer", self.system);
     }
 
-    /// The client addresses of all nodes. Of Redis, only the first node takes clients.
+    /// The addresses to which clients can connect. That is every node's client address, except for
+    /// Redis, where only the primary takes clients.
     pub(crate) fn addrs(&self) -> impl Iterator<Item = String> + '_ {
         let open = if self.system == System::Redis { 1 } else { self.size };
         (0..open).map(|node| self.addr(node))

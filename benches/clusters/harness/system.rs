@@ -12,8 +12,8 @@ pub(crate) enum System {
     Oarlock,
     Etcd,
     ZooKeeper,
-    /// A primary that syncs every write before it answers. Further nodes are its replicas, for which it
-    /// does not wait.
+    /// A Redis primary that syncs every write before it replies. Any additional nodes are its
+    /// replicas, and the primary does not wait for them.
     Redis,
 }
 

@@ -59,12 +59,13 @@ impl Routes {
     }
 }
 
-/// Like [`put`], and each put goes to the leader of its slot.
+/// Like [`put`], but sends each put directly to the leader of the group that owns its slot.
 pub(crate) fn put_at_leaders(plan: &Plan, nodes: &Nodes, keys: usize, depth: u32) -> Turn {
     put(plan, nodes, &Routes::to_leaders(nodes), keys, depth)
 }
 
-/// Has clients set random keys for one turn. A client sends `depth` puts before it waits for their replies.
+/// Lets clients set random keys for the length of one measurement. Each client sends `depth` puts
+/// before it waits for their replies.
 pub(crate) fn put(plan: &Plan, nodes: &Nodes, routes: &Routes, keys: usize, depth: u32) -> Turn {
     let connect_to_all = |_| routes.addrs.iter().map(|addr| connect(addr)).collect();
     let mut clients: Vec<Vec<Connection>> = (0..CLIENTS).map(connect_to_all).collect();

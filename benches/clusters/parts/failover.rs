@@ -14,7 +14,8 @@ use crate::plan::Plan;
 /// The leader gets its signal this long after the load began.
 const SIGNAL_AFTER: Duration = Duration::from_millis(700);
 const LOAD_SECONDS: &str = "3";
-/// A pause that begins later than this after the signal has another cause, usually the disk.
+/// A pause in the replies is attributed to the signal only if it begins at most this long after the
+/// signal. A later pause has another cause, usually the disk.
 const BEGINS_WITHIN_SECONDS: f64 = 0.05;
 
 /// Returns the table of pauses: times in which none of 16 writing clients gets an answer.
@@ -52,7 +53,8 @@ fn pause(nodes: &mut Nodes, signal: Signal, plan: &Plan) -> f64 {
     pause_at_signal(&pauses, signalled.as_secs_f64())
 }
 
-/// The longest pause in the file `pauses` that spans the time of the signal, or begins soon after.
+/// Returns the longest pause, in milliseconds, that was in progress at the time `signalled` or
+/// began soon after. Each line of `pauses` has the start time and the length of one pause.
 fn pause_at_signal(pauses: &str, signalled: f64) -> f64 {
     let lines = pauses.lines().filter_map(|line| {
         let (began, ms) = line.split_once(',')?;

@@ -13,10 +13,12 @@ const CLIENTS: [&str; 4] = ["1", "16", "64", "256"];
 /// The other stores. Each is measured only if it is installed.
 const OTHERS: [System; 2] = [System::Etcd, System::ZooKeeper];
 
-/// Each request: its name in the table, its kind in the load's output, and the percentage of reads.
+/// The kinds of request to measure. Each has its name in the table, its name in the output of
+/// `oarlock bench`, and the percentage of reads to ask for.
 pub(super) const REQUESTS: [(&str, &str, &str); 2] = [("put", "set", "0"), ("get", "get", "100")];
 
-/// Turns of each request that do not count. Java's compiler needs about this many for ZooKeeper.
+/// The number of warm-up measurements for each kind of request, whose results are discarded. Java's
+/// JIT compiler needs about this many before ZooKeeper runs at full speed.
 const WARM_UP_TURNS: usize = 15;
 
 /// Returns the table of rates, latencies and processor times.
@@ -58,7 +60,8 @@ pub(crate) fn puts_and_gets(plan: &Plan) -> String {
     table
 }
 
-/// Loads the clusters in turn, once in each round. Returns the rounds of each cluster.
+/// In each round, measures each of the `clusters` once, one after the other. Returns each cluster's
+/// figures for all rounds.
 fn take_turns(plan: &Plan, clusters: &[Nodes], flags: &[&str]) -> Vec<Vec<Figures>> {
     let mut by_cluster = vec![Vec::new(); clusters.len()];
     for _ in 0..plan.rounds {

@@ -16,7 +16,8 @@ use crate::harness::system::System;
 use crate::harness::writers::connect;
 use crate::plan::Plan;
 
-/// Half a round trip between two nodes, and between a client and its node or gateway.
+/// The one-way network delays: first between two nodes, and then between a client and its node or
+/// gateway.
 const BETWEEN_ZONES: Duration = Duration::from_micros(500);
 const WITHIN_ZONE: Duration = Duration::from_micros(100);
 
@@ -83,7 +84,8 @@ fn has_synced_replicas(nodes: &Nodes) -> bool {
     wait.arg(1).arg(2).arg(WITHIN_MILLIS).query(&mut connect(&nodes.addr(0))).ok() == Some((1, 2))
 }
 
-/// Lets all `targets` take a `turn` in each round, and returns the cells with their medians.
+/// In each round, calls `turn` to measure each of the `targets` once. Returns table cells with the
+/// median figures of each target.
 fn in_turns(
     plan: &Plan,
     targets: &[Target<'_>],

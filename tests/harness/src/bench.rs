@@ -16,8 +16,9 @@ use super::durable::Durable;
 use super::watchdog::Watchdog;
 use super::{cpu, seed, trace};
 
-/// The labs' clerks retry for ever. Ours give up shortly before the watchdog aborts the test, so
-/// that the failure message names the call that got no answer.
+/// How long our clerks retry a call. The course's clerks retry for ever. Ours give up shortly
+/// before the watchdog aborts the test, so that the failure message can name the call that got no
+/// reply.
 pub const PATIENCE: Duration = Duration::from_secs(100);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -79,7 +80,8 @@ impl Bench {
         ids.iter().map(|id| Arc::clone(&ends[id.0])).collect()
     }
 
-    /// Has `make` start a peer from the persisted state, and puts its service on the network.
+    /// Calls `make` to start a peer from the server's persisted state, and registers the peer's
+    /// service with the network.
     pub fn boot<P>(
         &self,
         origin: &Origin<'_>,
@@ -150,7 +152,8 @@ impl Platform for Bench {
     }
 
     fn picture_folder(&self) -> PathBuf {
-        // Cargo names its own temporary directory only to test targets, and this crate is a library.
+        // Use the executable's directory. Cargo sets `CARGO_TARGET_TMPDIR` only for test targets,
+        // and this crate is a library.
         virtual_time::process::this_executable().with_file_name("")
     }
 

@@ -5,11 +5,11 @@
 //! The new instance starts from the copy. So the old instance's later writes are lost, and nothing
 //! that it has acknowledged can be missing.
 //!
-//! A directory cannot be copied while a peer writes in it. So this harness disconnects the server,
-//! calls [`Durable::cut`], kills the server, and reopens the same medium. After the cut, every
-//! write of the old instance fails without touching the medium, which loses the same writes as a
-//! copy would. Before a disk is reopened, all writes that were not synced before the cut are
-//! undone, as if the machine had lost power.
+//! A data directory cannot be copied while a peer is writing to it. So this harness disconnects the
+//! server, calls [`Durable::cut`], kills the server, and reopens the same storage. After the call
+//! of `cut`, every write of the old instance fails without touching the storage. So the same writes
+//! are lost as with a copy. Before a disk is reopened, all writes that were not synced before the
+//! cut are undone, as if the machine had lost power.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -31,7 +31,8 @@ const SLOW: Duration = Duration::from_millis(20);
 pub(crate) struct Durable {
     server: usize,
     medium: Medium,
-    /// The running incarnation, or the last one if the server is down.
+    /// The state of the server's current incarnation, which lasts from one start to the next crash.
+    /// If the server is down, this is its last incarnation.
     incarnation: Arc<Incarnation>,
 }
 
@@ -68,8 +69,9 @@ impl Durable {
         Self { server, medium, incarnation: Arc::default() }
     }
 
-    /// Opens the persisted state for a new incarnation; the old one must be dead. Also returns the
-    /// persisted snapshot, which a service loads before it starts its Raft.
+    /// Opens the persisted state for a new instance of the server. The old instance must have been
+    /// killed. Also returns the persisted snapshot, which a service loads before it starts its
+    /// Raft.
     pub(crate) fn open(&mut self) -> (Box<dyn Persister>, Option<Snapshot>) {
         let mut inner: Box<dyn Persister> = match &mut self.medium {
             Medium::Memory(memory) => {
@@ -115,8 +117,8 @@ impl Durable {
         }
     }
 
-    /// The size of the persisted logical state without the snapshot, in bytes. For a crashed
-    /// server, it is the size at the crash.
+    /// The size in bytes of the persisted Raft state, excluding the snapshot and the overhead of
+    /// the storage format. For a crashed server, it is the size at the time of the crash.
     pub(crate) fn raft_state_bytes(&self) -> u64 {
         self.incarnation.raft_state_bytes.load(Ordering::SeqCst)
     }

@@ -23,7 +23,8 @@ use crate::{seed, threads};
 /// can for some seconds, so a faster disk would only multiply the operations, and with them the real time of the test.
 const SYNC_TIME: Range<Duration> = Duration::from_millis(4)..Duration::from_millis(12);
 
-/// Every running test holds this lock: exclusively if it measures latency in real time, and otherwise shared.
+/// A lock that every test holds while it runs. A test that measures latency in real time holds it
+/// exclusively, and all other tests share it.
 static MACHINE: RwLock<()> = RwLock::new(());
 
 /// Runs a test of the suites on `subject`.
@@ -61,12 +62,13 @@ fn run(runs_alone: bool, body: impl FnOnce() + Send) {
     threads::check_none_left();
 }
 
-/// Runs the test of `executable` that has the name of the current test. With `runs_alone`, no other test runs at the
-/// same time, unless the time is virtual.
+/// Runs the test with the same name as the current test in `executable`. If `runs_alone` is set and
+/// the test runs in real time, no other test runs at the same time.
 pub fn run_in_executable(executable: &Path, runs_alone: bool) {
     let mut command = process::command_for(executable);
     if process::is_own_process() {
-        // `oarlock lab run` limits and kills this process, so the test must not run in a child.
+        // Replace this process instead of spawning a child. `oarlock lab run` sets its resource
+        // limits on this process, and kills this process.
         let error = command.exec();
         panic!("{} does not start: {error}", executable.display());
     }
@@ -81,8 +83,8 @@ pub fn run_in_executable(executable: &Path, runs_alone: bool) {
         command.env(virtual_time::TIME_VARIABLE, "virtual");
     }
 
-    // A test that waits for the exclusive lock does not keep other tests from starting. It runs
-    // when they are done.
+    // `read_recursive` lets other tests start even while a test is waiting for the exclusive lock.
+    // The waiting test runs when they have all finished.
     let _turn = if runs_alone && !virtual_time::is_enabled() {
         (None, Some(MACHINE.write()))
     } else {

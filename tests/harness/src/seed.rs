@@ -9,8 +9,9 @@ use std::sync::LazyLock;
 
 use oarlock_sync::random::mix;
 
-/// The seed of the test in this process. `cargo test` sets one for tests in virtual time. A process without one, such
-/// as each run of `oarlock lab run`, draws a fresh seed.
+/// The seed of the test in this process. Under `cargo test`, the parent process passes a seed to
+/// each test in virtual time. A process that is given no seed draws a random one, as happens under
+/// `oarlock lab run`.
 pub(crate) fn for_this_test() -> u64 {
     static SEED: LazyLock<u64> = LazyLock::new(|| {
         virtual_time::requested_seed().unwrap_or_else(|| RandomState::new().build_hasher().finish())
@@ -18,7 +19,8 @@ pub(crate) fn for_this_test() -> u64 {
     *SEED
 }
 
-/// A seed of its own for the `incarnation` of a server; never 0, which means *no seed* to Raft.
+/// Derives a separate seed for each start (`incarnation`) of each server. The result is never 0,
+/// because Raft treats 0 as *no seed*.
 pub(crate) fn for_server(seed: u64, server: usize, incarnation: u64) -> u64 {
     mix(seed ^ mix(server as u64 + 1) ^ mix(mix(incarnation + 1))).max(1)
 }

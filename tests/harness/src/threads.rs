@@ -11,7 +11,8 @@ const PREFIXES: [&str; 4] = ["raft-", "labrpc-", "oarlock-", "apply-"];
 const PATIENCE: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(5);
 
-/// Call this at the end of a simulation. A thread that was told to stop but is not joined exits only if it gets to run.
+/// Gives detached threads time to exit. Call this at the end of a simulation: a thread that was
+/// told to stop, but that nobody joins, exits only if it is scheduled once more.
 pub(crate) fn let_detached_threads_exit() {
     thread::sleep(PATIENCE);
 }

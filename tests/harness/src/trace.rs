@@ -6,10 +6,10 @@
 //! 005000 TEST disconnect(2)
 //! ```
 //!
-//! Time since the test began in units of 0.1 ms, topic, peer, term, event. The environment variable
-//! `OARLOCK_TRACE` chooses the topics that are printed as they happen: `VOTE,LEAD`, or `all`. All
-//! topics are remembered for a while, and shown when a test fails, because a run in real time
-//! cannot be repeated.
+//! The columns are the time since the test began in units of 0.1 ms, the topic, the peer, its term,
+//! and the event. The environment variable `OARLOCK_TRACE` chooses the topics that are printed as
+//! they happen: `VOTE,LEAD`, or `all`. The most recent events of all topics are also kept in
+//! memory, and are printed when a test fails, because a run in real time cannot be reproduced.
 
 use std::collections::VecDeque;
 use std::fmt::Write;

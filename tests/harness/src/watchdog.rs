@@ -23,8 +23,8 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Watches the test `name`, which has drawn `seed`, and whose peers 0 to `peers` - 1 are
-    /// described by `describe`.
+    /// Starts the watchdog for the test `name`, which runs with `seed`. At the time limit, it calls
+    /// `describe` for each of the `peers` peers, and prints the results.
     pub(crate) fn new(
         name: String,
         seed: u64,

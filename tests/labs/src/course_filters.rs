@@ -52,9 +52,10 @@ fn names_in(filter: &str) -> impl Iterator<Item = &str> {
     filter.split(['|', ',']).map(|name| name.trim_start_matches('^').trim_end_matches('$'))
 }
 
-/// Whether `argument` names a part such as `2A` or `2a`, a lab such as `lab2`, or a Go test such as `TestBasicAgree2B`,
-/// `BasicAgree2B` or `TestBasicAgree`. `cargo test FILTER` passes any other filter to this executable too, although
-/// it is meant for another crate, and that must not be an error.
+/// Whether `argument` names a part such as `2A` or `2a`, a lab such as `lab2`, or a Go test such as
+/// `TestBasicAgree2B`, `BasicAgree2B` or `TestBasicAgree`. Other filters are left alone, even if
+/// they match no test here. `cargo test FILTER` passes the filter to every test executable, so it
+/// may be meant for another crate.
 fn is_course_filter(argument: &str) -> bool {
     names_in(argument).any(|name| {
         let is_alphanumeric = name.bytes().all(|byte| byte.is_ascii_alphanumeric());
@@ -69,7 +70,8 @@ fn is_course_filter(argument: &str) -> bool {
     })
 }
 
-/// The tests that a name in the course's spelling means. Fails with the name if there are none.
+/// Returns the tests that `name`, in the course's spelling, refers to. If there are none, the error
+/// is that name.
 fn tests_named(name: &str, tests: &[String]) -> Result<Vec<String>, String> {
     let wanted = name.strip_prefix("Test").unwrap_or(name).to_lowercase();
     let meant: Vec<_> =
@@ -77,7 +79,8 @@ fn tests_named(name: &str, tests: &[String]) -> Result<Vec<String>, String> {
     if meant.is_empty() { Err(name.to_owned()) } else { Ok(meant) }
 }
 
-/// Replaces each filter in the course's spelling by the tests that it means. Fails with a name that means none.
+/// Replaces each filter in the course's spelling with the names of the tests that it refers to. If
+/// a name matches no test, the error is that name.
 fn translate(arguments: &[String], tests: &[String]) -> Result<Vec<String>, String> {
     let mut translated: Vec<String> = Vec::new();
     for argument in arguments {

@@ -1,4 +1,5 @@
-//! A counter on the high-level interface, `StateMachine` and `submit`, as the subject of 4A of 2025.
+//! The system under test for lab 4A of 2025: a counter that is replicated with Oarlock's high-level
+//! API, `StateMachine` and `submit`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -27,12 +27,14 @@ pub(crate) fn forward<S>(test: Test<S>) {
     run_in_executable(executable(), test.runs_alone);
 }
 
-/// Like [`forward`], but other tests may always run at the same time. The suite measures only the memory of its process.
+/// Like [`forward`], but never makes the test run alone. This is for a suite that measures only the
+/// memory of its own process, which tests in other processes do not affect.
 pub(crate) fn forward_concurrently<S>(test: Test<S>) {
     forward(Test { runs_alone: false, ..test });
 }
 
-/// Declares tests of the second executable that are not part of a suite.
+/// Declares forwarding tests for those tests of the `service_labs` executable that are not part of
+/// a suite.
 macro_rules! forwarded_tests {
     ($($name:ident,)*) => {$(
         #[test]
@@ -49,8 +51,8 @@ pub(crate) fn executable() -> &'static Path {
     })
 }
 
-/// Builds the second executable with the profile, the features and the target directory of this one. Cargo's progress
-/// goes to standard error.
+/// Builds the `service_labs` executable with the same profile, features and target directory as
+/// this executable. Cargo's progress goes to standard error.
 fn build() -> Option<PathBuf> {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let target_dir = Path::new(env!("CARGO_TARGET_TMPDIR")).parent()?;
@@ -62,8 +64,9 @@ fn build() -> Option<PathBuf> {
         cargo.args(["--features", "mistakes"]);
     }
 
-    // Cargo describes this package to the test in these variables. The build script of `ring` watches them, so
-    // passing them on would rebuild it, and every crate above it.
+    // Remove the variables in which cargo describes this package to the test. The build script of
+    // `ring` reruns when they change, so passing them on would rebuild `ring` and every crate that
+    // depends on it.
     for (name, _) in env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -79,8 +82,8 @@ fn build() -> Option<PathBuf> {
         .find_map(|message| message["executable"].as_str().map(PathBuf::from))
 }
 
-/// The profile of this executable, which cargo has written to `PROFILE/deps`. The directory of the profile `test` is
-/// named `debug`.
+/// The cargo profile of this executable, derived from its directory `PROFILE/deps`. For the profile
+/// `test`, that directory is named `debug`.
 fn profile() -> String {
     let executable = this_executable();
     let deps = executable.parent().filter(|folder| folder.ends_with("deps"));

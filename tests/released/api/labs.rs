@@ -12,7 +12,8 @@ use oarlock::{Cluster, Configuration, EntryId, Index, Options, PeerId, Peers, Ra
 
 use super::{Outcome, soon};
 
-/// A network of function calls: the end to a peer whose service may not be registered yet.
+/// A client end that calls a peer's service directly, without a network. The service is `None`
+/// until the peer has been created.
 #[derive(Clone, Default)]
 struct Direct(Arc<Mutex<Option<Arc<dyn Service>>>>);
 
@@ -41,8 +42,9 @@ fn next(
 
 type Peer = (Raft, Receiver<ApplyMsg>);
 
-/// Makes three peers, and starts a command at their first leader. Returns the command's term once all have
-/// applied it, or `None` if a later term has begun first: in the labs, the command may then never commit.
+/// Creates three peers, and starts a command at their first leader. Returns the command's term once
+/// all peers have applied the command. Returns `None` if a later term begins first, because the
+/// labs' interface does not guarantee that the command is then ever committed.
 fn agree_on_one(
     ends: &[Direct],
     peers: &mut Vec<Peer>,

@@ -1,5 +1,6 @@
-//! Clusters of `Node`s, as programs run them: commands and reads anywhere, exactly once, members that come and go; and a
-//! `Site` with a service beside Raft's.
+//! Tests clusters of `Node`s in the way that programs use them: commands and reads at any node,
+//! exactly-once execution, and membership changes. Also tests a `Site` that serves a custom RPC
+//! service next to Raft's.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -198,7 +199,8 @@ pub(crate) fn members(dir: &Path) -> Outcome {
     a_site(&dir.join("site"))
 }
 
-/// Results that cannot be sent over the network, and a custom service on the same connections.
+/// A state machine whose results cannot be sent over the network. The test also runs a custom RPC
+/// service on Raft's connections.
 struct Local(Vec<Arc<str>>);
 
 impl StateMachine for Local {

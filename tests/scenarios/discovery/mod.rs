@@ -1,4 +1,5 @@
-//! Nodes with `--members`: they bootstrap, replace themselves, move, and refuse strangers.
+//! Nodes that are started with `--members`. They bootstrap a cluster, replace their own lost
+//! member, move to new addresses, and refuse nodes that do not belong to the cluster.
 
 mod settings;
 
@@ -96,8 +97,8 @@ fn a_node_whose_disk_was_missing_is_replaced_in_all_groups_and_its_files_are_kep
     let aside: Vec<_> = entries.filter(|path| path.to_string_lossy().contains(&prefix)).collect();
     run_ok(&["log", "verify", aside[0].to_str().unwrap()]);
 
-    // This command changes nothing, and returns once all groups have applied the membership change.
-    // Each group then needs the new node for its majority.
+    // Use this command only to wait. It changes nothing, but returns once all groups have applied
+    // the membership change. From then on, each group needs the new node for its majority.
     machines.ask(0, &["member", "remove", "4"]).unwrap();
     machines.kill(0);
     for key in ["a", "b"] {

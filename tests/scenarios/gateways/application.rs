@@ -19,7 +19,8 @@ const LONG_REPLY: &str =
 /// The clients pause, so that the nodes get enough processor time.
 const PACE: Duration = Duration::from_millis(5);
 
-/// One round of a kind of client, with its two connections and the round's number, which begins at 1.
+/// A function that runs one round of one kind of client. It gets the client's two connections, and
+/// the number of the round, which starts at 1.
 type Round = fn(&mut [Connection; 2], u64);
 
 /// The keys have several tags, and so lie in several groups.
@@ -83,7 +84,8 @@ fn get_long_reply([redis, _]: &mut [Connection; 2], number: u64) {
     thread::sleep(10 * PACE);
 }
 
-/// A move of the watched key's slot may abort the transaction, as any change may.
+/// Runs one transaction with `WATCH`. A migration of the watched key's slot is allowed to abort the
+/// transaction, just as a change of the key would.
 fn transact([redis, _]: &mut [Connection; 2], number: u64) {
     let counts: (u64, u64) = redis::transaction(redis, &["{c}one"], |redis, steps| {
         steps.incr("{c}one", 1).incr("{c}other", 1).query(redis)

@@ -124,7 +124,8 @@ fn a_subscriber_gets_the_messages_of_a_group_that_opens_and_leaves_between_two_r
     }
 }
 
-/// The snapshots end at the entry that a new leader appended, and no command follows that entry.
+/// Covers snapshots whose last entry is the no-op that a new leader appends, with no command after
+/// it in the log.
 #[virtual_time::test]
 fn a_subscriber_stays_while_the_nodes_of_an_idle_cluster_restart_from_snapshots() {
     let mut nodes = Nodes::start();
@@ -183,7 +184,8 @@ fn without_a_majority_commands_fail_and_workers_and_subscribers_wait() {
     execute(&mut early_subscriber, "SUBSCRIBE news");
     execute(&mut busy_worker, "BLPOP busy 0");
 
-    // The leader takes the next pop of a worker that has just had a job, and cannot commit it.
+    // A worker that has just received a job sends its next pop. The leader accepts the pop, but
+    // cannot commit it, because the followers are stopped.
     let leader = nodes.leader();
     (1..=3).filter(|id| *id != leader).for_each(|id| nodes.signal(id, Signal::STOP));
     busy_worker.send_packed_command(b"BLPOP busy 0\r\n").unwrap();
@@ -245,7 +247,8 @@ fn a_gateway_that_the_nodes_have_forgotten_counts_its_own_subscribers() {
         (!list.contains("oarlock-gateway")).then_some(())
     });
 
-    // The second gateway has no subscriber to announce, and gets its answer all the same.
+    // The second gateway has no subscriber to report to the cluster. Its client must get a reply
+    // anyway.
     let expected = [("news".to_owned(), 1), ("other".to_owned(), 0)];
     for ((gateway, mut client), expected) in gateways.iter().zip(clients).zip(expected) {
         let question = format!("PUBSUB NUMSUB {}\r\n", expected.0);

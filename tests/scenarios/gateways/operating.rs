@@ -104,7 +104,8 @@ fn a_pause_drops_the_writes_of_clients_that_leave_or_are_killed() {
         let [mut admin, mut leaving, mut killed, mut staying] = [(); 4].map(|()| gateway.redis());
         let id: u64 = query(&mut killed, "CLIENT ID").unwrap();
 
-        // The worker's next command confirms its job, in the request that is paused.
+        // With this setting, a worker's next command confirms its previous job. That confirmation
+        // is then part of the request that `CLIENT PAUSE` holds back.
         execute(&mut admin, "CONFIG SET confirm-pops next-command");
         execute(&mut admin, "RPUSH {a}jobs mail");
         execute(&mut staying, "BLPOP {a}jobs 0");

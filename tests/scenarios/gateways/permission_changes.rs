@@ -10,11 +10,12 @@ use crate::support::commands::{execute, query};
 use crate::support::gateway::Gateway;
 use crate::support::processes::Nodes;
 
-/// Long enough for a node to send its change feed to a gateway, and much shorter than the time after which the
-/// gateway asks for its user again.
+/// A short wait. It is long enough for a node to send its change feed to a gateway. It is much
+/// shorter than the interval at which the gateway refreshes its own user's permissions.
 const MOMENT: Duration = Duration::from_millis(20);
 
-/// Three nodes, a connection of their admin, and a gateway whose user has the keys and channels `own` and `lent`.
+/// Starts three nodes and a gateway, and also returns an admin connection to the cluster. The
+/// gateway's user may access the keys and channels `own` and `lent`.
 fn cluster() -> (Nodes, Connection, Gateway) {
     let nodes = Nodes::start();
     let mut admin = nodes.redis(nodes.leader());
@@ -35,7 +36,8 @@ fn next_payload(subscriber: &mut Connection) -> RedisResult<Vec<String>> {
     message.get_payload()
 }
 
-/// A subscriber that gets the invalidations of a second connection, which has cached `key`.
+/// Returns two connections. One has read `key` with client tracking on, and the other is the
+/// subscriber to which its invalidations are redirected.
 fn cache_of(gateway: &Gateway, key: &str) -> [Connection; 2] {
     let [mut listener, mut reader] = [gateway.redis(), gateway.redis()];
     let id: u64 = query(&mut listener, "CLIENT ID").unwrap();
@@ -64,7 +66,8 @@ fn a_subscriber_at_a_gateway_gets_a_message_of_a_short_revocation_or_is_disconne
     let (_nodes, mut admin, gateway) = cluster();
     let mut bystander = subscriber(&gateway, "own");
 
-    // In most rounds the gateway's copy of its user skips the revocation.
+    // The revocation is so short that, in most rounds, it is undone before the gateway refreshes
+    // its copy of the user's permissions.
     for _ in 0..5 {
         let mut affected = subscriber(&gateway, "lent");
         for line in [

@@ -59,7 +59,8 @@ fn a_late_write_with_an_unknown_outcome_is_executed_once() {
         let [mut counting, mut configuring] = [(); 2].map(|()| gateway.redis());
         execute(&mut counting, "SET {b}count 0");
 
-        // The leader appends both writes, and cannot commit them until they are late.
+        // Stop the followers. The leader appends both writes, but cannot commit them until they are
+        // overdue at the gateway.
         let leader = nodes.leader();
         let followers = (1..=3).filter(|id| *id != leader);
         followers.clone().for_each(|id| nodes.signal(id, Signal::STOP));
@@ -85,7 +86,8 @@ fn a_write_outlasts_a_hung_leader_although_its_session_was_evicted() {
         execute(client, "INCR count");
     }
 
-    // The session of each clerk keeps a reply of almost 1 MiB, and the table holds 16 MiB.
+    // Evict the idle clients' sessions from the deduplication table. The table holds 16 MiB, and
+    // the session of each new clerk stores a reply of almost 1 MiB.
     for _ in 0..CLERKS {
         execute(&mut nodes.redis(leader), "SETRANGE large 1000000 x");
         let take = vec![Op::GetDel { key: "large".into() }];
@@ -120,7 +122,8 @@ fn large_replies_to_gateways_evict_no_session() {
     assert!(sessions > Some(GATEWAYS), "{sessions:?}");
 }
 
-/// Each execution of such a change has a session of its own in the first group.
+/// Each execution of a restricted user's `CONFIG SET` opens a new session in group 1. So the test
+/// counts the sessions to detect a repeated execution.
 #[virtual_time::test]
 fn a_restricted_users_change_of_settings_is_not_repeated_because_it_is_slow() {
     let (nodes, links) = Links::start();

@@ -16,8 +16,8 @@ use crate::support::commands::{execute, query, run_at};
 use crate::support::gateway::{Gateway, addrs_of};
 use crate::support::processes::{Nodes, redis_at, wait_for};
 
-/// The password hash of `admin`. Its bytes are printable text, so that the tests can search replies for
-/// it.
+/// The password hash of `admin`. Its bytes are printable text, so that the tests can search replies
+/// for a leak of the hash.
 const ADMIN_HASH: &[u8; 32] = b"HASH-OF-THE-ADMIN-OF-THIS-STORE!";
 
 /// A program that has the password of `app`.
@@ -39,7 +39,8 @@ impl Impostor {
         self.call("Gateway.Beat", &[&[1, 1][..], &[0; 35]].concat())
     }
 
-    /// The answer of group 1 to `op`, as the request `seq` of one session.
+    /// Sends `op` to group 1, as the request with the sequence number `seq` in this client's
+    /// session, and returns the reply.
     fn execute(&self, seq: u64, op: Op) -> Answer {
         self.execute_all(seq, vec![op])
     }
@@ -59,7 +60,9 @@ impl Impostor {
         })
     }
 
-    /// All change feed events of group 1 after its first entry, read by way of the entry `through`.
+    /// Reads the change feed of group 1, and returns the encoded events after its first log entry.
+    /// If `through` is given, the node replies as soon as it has applied that log entry, instead of
+    /// waiting for events.
     fn news(&self, through: Option<[u64; 2]>) -> Vec<u8> {
         let through = through
             .map_or(vec![0], |id| [&[1][..], id.map(u64::to_le_bytes).as_flattened()].concat());
@@ -185,7 +188,8 @@ fn the_reply_cached_in_a_session_reveals_no_password_hash() {
     run_at(&nodes, 1, "group add");
     let impostor = Impostor::at(&nodes, nodes.leader());
 
-    // This is how a router sends a command about the settings to group 1.
+    // Encode the command in the way that a node's shard router does when it forwards a command
+    // about the cluster's settings to group 1.
     let op = codec::encode_as::<KvCall>(&(1_u32, command("FUNCTION STATS", false))).unwrap();
     let first = impostor.execute(1, Op::Sharded { writes: true, call: op.into() });
     let repeated = impostor.execute(1, command("GET own-key", false));

@@ -65,7 +65,8 @@ fn faults_show_in_the_verdict_the_metrics_the_probes_and_info() {
     let info: String = ask(&mut client, "CLUSTER INFO");
     assert!(info.contains("cluster_state:fail") && info.contains("slots_fail:16384"), "{info}");
 
-    // A node that has had no leader since its start cannot check users, and so shows no key.
+    // A node that has had no leader since its start does not know the current users, and cannot
+    // check permissions. So its console must not show any key names.
     nodes.kill(1);
     nodes.start_node(1);
     let state = || try_get(ports[1], "/api/state").filter(|page| page.code == 200);

@@ -25,7 +25,8 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
 }
 
-/// The names of metrics in `text`. The series of a histogram count as its name.
+/// The metric names that occur in `text`. The `_bucket`, `_sum` and `_count` series of a histogram
+/// are reduced to the histogram's name.
 fn names_in(text: &str) -> BTreeSet<&str> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let names = words.filter(|word| word.starts_with("oarlock_"));

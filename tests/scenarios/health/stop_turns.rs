@@ -6,7 +6,8 @@ use super::watched::{three_nodes, wait_until_ready};
 use crate::links::Links;
 use crate::support::processes::{run, wait_for};
 
-/// Asks for permission to stop the node with this HTTP `port`. The thread returns the exit code.
+/// Runs `oarlock health --before-stop` in a new thread, against the node with this HTTP `port`. The
+/// command waits until the cluster can tolerate that node's stop. The thread returns the exit code.
 fn ask(port: u16, timeout: &'static str) -> JoinHandle<i32> {
     thread::spawn(move || {
         let addr = format!("127.0.0.1:{port}");

@@ -21,7 +21,7 @@ enum Membership {
     Members,
 }
 
-/// Nodes that share one directory for backups. The tests ask the first.
+/// Nodes that share one directory for backups. The tests send their requests to the first node.
 struct Site {
     nodes: Vec<Process>,
     addrs: Vec<Addrs>,
@@ -31,13 +31,14 @@ struct Site {
 }
 
 impl Site {
-    /// Starts `count` nodes, and makes a backup that has one of two keys. Then restarts the nodes, the first `wiped` of
-    /// them without their directories.
+    /// Starts `count` nodes, and writes two keys, with a backup between the two writes. Then
+    /// restarts the nodes, after deleting the data directories of the first `wiped` nodes.
     fn wiped(wiped: usize, count: usize, membership: Membership) -> Self {
         let addrs = (0..count).map(|_| Addrs::free()).collect();
         let dir = tempfile::tempdir().unwrap();
         let mut site = Self { nodes: Vec::new(), addrs, http_addr: free_addr(), membership, dir };
-        // There is no backup schedule, because a scheduled backup would keep the node from serving this one.
+        // Start without a backup schedule. While a scheduled backup is running, the node would not
+        // serve the manual backup below.
         site.start(None);
         fs::create_dir(site.path("backups")).unwrap();
         wait_for("a write", || site.redis().set::<_, _, ()>("key", "old").ok());
@@ -113,8 +114,9 @@ impl Site {
         assert!(!text.contains("majority"), "{text}");
     }
 
-    /// A node with a member list opens its client address only once it is in a cluster, so that clients use other nodes
-    /// until then.
+    /// Checks that the HTTP health probe and the log explain why the node waits. The client address
+    /// is not checked. A node with a member list opens its client address only once it is in a
+    /// cluster, so that clients use other nodes until then.
     fn assert_probe_and_log_explain(&self) {
         let port = self.http_addr.port();
         let names_backup = |body: &str| body.contains("it has found the backup");

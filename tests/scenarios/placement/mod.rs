@@ -88,7 +88,8 @@ fn clients_at_every_node_notice_nothing_while_replicas_come_and_go() {
         run_at(nodes, 3, "group replicas 1");
         wait_for_holders(nodes, 3, 2, &[1]);
 
-        // The nodes 2 and 3 get second replicas of the group, and the only old one is drained.
+        // Add a node and remove node 1, which has the group's only replica, so that the replica
+        // must move. Then raise the number of replicas to 2.
         run_at(nodes, 2, &format!("member add {}", nodes.member(new)));
         run_at(nodes, 2, "member remove 1");
         run_at(nodes, 2, "group replicas 2");
@@ -129,7 +130,7 @@ fn a_lost_replica_is_recreated_and_a_change_that_cannot_finish_is_refused_or_wit
     assert_fails_at(&nodes, 1, "group add", "node 3 does not answer");
     assert_fails_at(&nodes, 1, "group cancel", "no change is under way");
 
-    // A damaged replica stops its node, as a damaged first group does.
+    // A damaged replica of group 2 makes its node exit, just as damage in group 1 does.
     let folder = nodes.dir_of(3).join("group-2");
     let files = fs::read_dir(&folder).unwrap().flatten();
     files.for_each(|file| fs::write(file.path(), [0xff; 4096]).unwrap());
@@ -137,7 +138,8 @@ fn a_lost_replica_is_recreated_and_a_change_that_cannot_finish_is_refused_or_wit
     assert_eq!(wait_for("node 3 stops", || nodes.ended(3)).code(), Some(3));
     assert!(nodes.last_words(3).contains("group 2: "));
 
-    // The group then does without another node, so the new replica votes.
+    // Delete the damaged replica. The node gets a new one. The test then takes another node away
+    // from the group, which shows that the new replica is a voter.
     fs::remove_dir_all(&folder).unwrap();
     nodes.start_node(3);
     let logs =
@@ -159,7 +161,8 @@ fn a_lost_replica_is_recreated_and_a_change_that_cannot_finish_is_refused_or_wit
         let list = || run_at(&nodes, 3, "group list");
         wait_for("the list says why", || list().contains("group 3 waits for node 2").then_some(()));
         let table = run_at(&nodes, 3, "group cancel");
-        // Node 2 has just come back, and may take over a group at this moment. The table then says so.
+        // Check only the group numbers in the table. Node 2 has just restarted, and the table may
+        // also report that it is taking over a group.
         let groups: Vec<u64> = table.lines().filter_map(first_number).collect();
         assert!(groups == [1, 2] && !table.contains("group 3"), "{table}");
 
@@ -179,8 +182,8 @@ fn a_group_without_a_leader_fails_no_command_for_another_group() {
     run_at(&nodes, 1, "group add");
     assert_eq!([2, 3].map(|group| holders(&nodes, 3, group)), [[1], [2]]);
 
-    // The key `a` belongs to group 3. Commands of several connections that arrive together share a
-    // request.
+    // The key `a` belongs to group 3, whose only replica is on node 2. Commands that arrive
+    // together from several connections are forwarded in one request.
     nodes.terminate(2);
     let [mut hopeless, mut hopeful] = [3; 2].map(|id| nodes.redis(id));
     wait_for("node 3 knows", || {
@@ -204,7 +207,8 @@ fn a_removed_node_does_not_stay_for_a_group_that_has_left() {
     run_at(&nodes, 1, "group add");
     let holder = holders(&nodes, 3, 3)[0];
 
-    // The replica keeps running for a few seconds, and stays the leader because it is the only voter.
+    // The replica of the removed group keeps running for a few seconds. It stays that group's
+    // leader, because it is the only voter.
     run_at(&nodes, 1, "group remove 3");
     run_at(&nodes, 1, &format!("member remove {holder}"));
     wait_for("the removed node exits", || nodes.ended(holder));
@@ -212,8 +216,8 @@ fn a_removed_node_does_not_stay_for_a_group_that_has_left() {
 
 #[virtual_time::test]
 fn a_removed_node_does_not_stay_for_a_leader_that_its_lost_replica_no_longer_hears() {
-    // At feature level 1 the replica is not recreated. It cannot campaign, and so never forgets its
-    // leader.
+    // At feature level 1, a replica whose directory was lost is not recreated. The empty replica
+    // cannot campaign, so it keeps regarding the last leader that it heard from as its leader.
     let args = ["--hold-level", "1"].map(str::to_owned).to_vec();
     let mut nodes =
         Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
@@ -226,7 +230,9 @@ fn a_removed_node_does_not_stay_for_a_leader_that_its_lost_replica_no_longer_hea
         log.contains("group 2] node 3 has lost").then_some(())
     });
 
-    // These writes fill the leader's window, so the removal is not among the messages that wait.
+    // Stop node 3, and fill the leader's window of unacknowledged entries for it. The entry that
+    // removes node 3 is then not sent, and so is not among the messages that node 3 reads when it
+    // resumes.
     nodes.signal(3, Signal::STOP);
     let mut redis = nodes.redis(1);
     wait_until_served(&mut redis);

@@ -49,7 +49,8 @@ fn the_tools_cover_all_groups_wherever_they_are_placed() {
 
 #[virtual_time::test]
 fn a_backup_begins_again_if_slots_move_meanwhile() {
-    // At this level the groups are copied one after the other, so a dead node halts the copy midway.
+    // At feature level 2, a backup copies the groups one after the other. So a dead node halts the
+    // backup midway.
     let start = Start { args: ["--hold-level", "2"].map(str::to_owned).into(), ..Start::default() };
     let mut nodes = filled(Nodes::start_in(tempfile::tempdir().unwrap(), start));
     for command in ["group replicas 1", "group add", "group add"] {
@@ -76,7 +77,8 @@ fn a_backup_begins_again_if_slots_move_meanwhile() {
     let said = copying.log().text();
     assert!(said.contains("a moment of its own") && said.contains("not at level 3"), "{said}");
 
-    // The first group was copied before the move, so only a second copy has later entries.
+    // Group 1 was first copied before the slots moved. Entries from after the move prove that the
+    // backup has copied that group again.
     assert!(Salvage::read(&nodes.dir_of(backup)).unwrap().last().index > before_move);
 
     run_ok(&["log", "new-cluster", &dir(&nodes, backup), &nodes.member(backup)]);
@@ -88,8 +90,8 @@ fn dir(nodes: &Nodes, id: usize) -> String {
     nodes.dir_of(id).display().to_string()
 }
 
-/// Sends the requests to the node `empty`, which has no replica. The `holders` have the replicas of
-/// groups 2 and 3.
+/// Checks the status and health reports at the node `empty`, which has no replica of group 2 or
+/// group 3. `holders` are the two nodes that have those replicas.
 fn check_status_and_health(nodes: &Nodes, empty: usize, holders: [usize; 2]) {
     let status = nodes.full_status(empty).unwrap();
     for (group, holder) in ["2", "3"].into_iter().zip(holders) {
@@ -106,7 +108,8 @@ fn check_status_and_health(nodes: &Nodes, empty: usize, holders: [usize; 2]) {
     assert_eq!(health["verdict"]["may_stop"], spare, "{health}");
 }
 
-/// Makes a new cluster of the directory of `survivor`, which has neither group.
+/// Creates a new cluster from the directory of `survivor`, which has no replica of group 2 or group 3.
+/// Those groups are merged in from the directories of `holders`.
 fn merge_survivors(nodes: &Nodes, survivor: usize, holders: [usize; 2]) {
     let [second, third] = holders.map(|id| dir(nodes, id));
     let command = ["log", "new-cluster", &dir(nodes, survivor), &nodes.member(survivor)];
@@ -123,7 +126,8 @@ fn merge_survivors(nodes: &Nodes, survivor: usize, holders: [usize; 2]) {
     assert!(said.contains("given up: group 2, with the slots 0-8191"), "{said}");
 }
 
-/// Damages the replica of group 2 at `holder`, and then group 1 there too.
+/// Damages the replica of group 2 on the node `holder`, and then its replica of group 1. Checks
+/// what the `log` subcommands report.
 fn check_log_commands(nodes: &Nodes, holder: usize) {
     let node_dir = dir(nodes, holder);
     let dump = run_ok(&["log", "dump", "--json", &node_dir]);

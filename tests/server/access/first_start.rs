@@ -178,7 +178,9 @@ fn the_rest_of_the_file_keeps_a_password_that_an_admin_has_changed() {
     let mut nodes = Nodes::start();
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
     let mut redis = nodes.redis(1);
-    // The mark comes first, as with the file. A node that replays its log takes users without it for the whole set.
+    // First give the user `default` this all-zero password hash, as a node does first when it
+    // creates users from a users file. The hash marks the set of users as unfinished. A node that
+    // replays its log and finds users without this mark assumes that the set is complete.
     execute(&mut redis, &format!("ACL SETUSER default #{}", "0".repeat(64)));
     execute(&mut redis, "ACL SETUSER admin on >lion ~* &* +@all");
 

@@ -14,8 +14,8 @@ mod warnings;
 
 use std::process::Output;
 
-/// Checks that a command has failed with exit code 1, and that its error contains `words`. A
-/// command that retried until its time-out has a different code.
+/// Checks that a command has failed at once, with exit code 1, and that its error contains `words`.
+/// A command that had retried until its time-out would have a different exit code.
 #[track_caller]
 fn assert_denied(output: &Output, words: &str) {
     let error = String::from_utf8_lossy(&output.stderr);

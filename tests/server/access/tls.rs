@@ -134,8 +134,10 @@ fn a_job_is_confirmed_by_the_encrypted_bytes_that_have_arrived() {
         ask(&mut client, &["LLEN", "q"])
     };
 
-    // The worker's socket has no space for the job. After many short replies, the count of
-    // encrypted bytes exceeds the count of plaintext bytes by more than the job's length.
+    // The worker's receive buffer is too small for the job, so the job never arrives completely.
+    // The many `PING`s first let TLS overhead accumulate, until the encrypted bytes exceed the
+    // plaintext bytes by more than the job's length. A node that mixed up the two counts would
+    // consider the job delivered.
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(4 << 10).unwrap();
     socket.connect(&node.addr.parse::<SocketAddr>().unwrap().into()).unwrap();
@@ -161,7 +163,8 @@ fn a_handshake_that_is_too_long_ends_its_connection() {
     let ca = Authority::new(dir.path(), "ca");
     let node = Node::start(dir.path(), &ca.sign("node").flags());
 
-    // A hello that claims 60,000 bytes, in records of one byte each.
+    // A TLS `ClientHello` whose header announces 60,000 bytes, sent in TLS records of one byte
+    // each.
     let hello = [1, 0, 0xEA, 0x60].into_iter().chain(std::iter::repeat_n(0, 20_000));
     let records: Vec<u8> = hello.flat_map(|byte| [0x16, 3, 1, 0, 1, byte]).collect();
     let mut socket = TcpStream::connect(&node.addr).unwrap();

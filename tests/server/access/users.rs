@@ -70,7 +70,8 @@ fn tools_need_permissions_even_on_the_same_machine_and_no_password_is_stored() {
         assert_done(&tool(&nodes, user, line));
     }
 
-    // A node that starts without the others applies no entry, and must still know its users.
+    // A node that starts while the other nodes are down cannot apply any log entry. It must still
+    // know its users.
     nodes.stop(1);
     (2..=3).for_each(|id| nodes.kill(id));
     nodes.start_node(1);

@@ -42,7 +42,8 @@ impl Site {
         oarlock(words).args(self.server.flags()).output().unwrap()
     }
 
-    /// The arguments that restore the bucket into the place of the new node `id`.
+    /// The arguments of a command that restores from the bucket into the directory and the
+    /// addresses of the new node `id`.
     fn restore_args(&self, id: usize) -> Vec<String> {
         let Self { nodes, server } = self;
         let flags = [
@@ -102,7 +103,8 @@ impl Site {
         lost
     }
 
-    /// Writes `count` more keys, and waits until the bucket has a later object that contains no writes.
+    /// Writes `count` more keys, and waits until the bucket has a log object that was uploaded
+    /// after those writes and contains no writes itself.
     fn write_and_wait(&self, count: usize) {
         let mut redis = self.nodes.redis(1);
         let first: usize = wait_for("the size", || redis::cmd("DBSIZE").query(&mut redis).ok());
@@ -263,8 +265,9 @@ fn with_garage_a_bucket_that_fails_is_a_finding_and_costs_no_write() {
     the_bucket_fails(Kind::Garage);
 }
 
-/// In compressed data, a flipped bit may only select another copy of the same bytes, which damages nothing. So in a gzip
-/// object this flips a bit of the checksum.
+/// Returns a damaged copy of `object`, with one bit flipped. In a gzip object, the bit is in the
+/// checksum. A flip in the compressed data might only redirect a back-reference to identical bytes,
+/// and so damage nothing.
 fn with_flipped_bit(object: &[u8]) -> Vec<u8> {
     const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
     /// The checksum and the length of the content.
@@ -296,7 +299,8 @@ fn an_object_that_is_damaged_or_missing_is_named_and_fails_the_restore() {
     let bucket = site.server.bucket();
     assert_eq!(site.restore(&[]).unwrap().1, 20);
 
-    // Objects overlap, so a restore needs only those that contain an entry which no other object has.
+    // The index ranges of the log objects overlap, so a restore can do without some objects. Damage
+    // one that it needs: an object with an entry that no other object has.
     let of_log = site.server.names("/log/");
     let only_one_with = |index| {
         let mut objects = of_log.iter().filter(|name| indexes_in(name).contains(&index));
@@ -454,7 +458,8 @@ fn a_damaged_log_object_with_a_duplicate_restores_all_writes_but_reports_failure
     site.write_and_wait(10);
     site.lose_all_machines();
 
-    // Of two objects with the same entries, the one that was sent later is read first.
+    // Add a corrupt object with the same index range as the newest one, but a later upload time. Of
+    // two objects with the same entries, a restore reads the later one first.
     let newest = site.server.names("/log/").pop().unwrap();
     let up_to_last = newest.rsplitn(5, '-').last().unwrap();
     let twin = format!("{up_to_last}-1-{}-9-00000000", i64::MAX);
@@ -525,7 +530,8 @@ fn a_bucket_that_is_too_slow_for_the_promised_lag_is_a_finding() {
 #[ignore = "needs garage"]
 fn a_damaged_backup_that_the_log_covers_restores_all_writes_but_reports_failure() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
-    // The log from before the oldest backup is deleted, so the log can replace only a later backup.
+    // Make a second backup, and damage that one. The archived log from before the oldest backup is
+    // deleted, so the log can stand in only for a later backup.
     sleep(Duration::from_secs(1));
     let by_hand = site.tool(&["backup", ADDRESS, "--addr", &site.nodes.client_addr(1)]);
     assert!(by_hand.status.success(), "{by_hand:?}");
@@ -704,7 +710,8 @@ fn nodes_that_were_all_rolled_back_make_a_backup_of_their_new_history() {
     for (from, to, further_keys) in [("node", "copy", 50), ("copy", "node", 100)] {
         site.lose_all_machines();
         copy(&site, from, to);
-        // The new history grows past the end of the old one before any node checks the bucket.
+        // Keep the bucket unreachable until the rolled-back cluster has written a longer log than
+        // the one in the bucket. Only then may a node compare the two logs.
         site.server.set(Fault::Down);
         (1..=3).for_each(|id| site.nodes.start_node(id));
         site.nodes.leader();

@@ -45,7 +45,8 @@ fn a_standby_follows_moves_and_an_outage_and_ends_with_a_directory_that_has_ever
     site.write_and_wait(1);
     site.lose_all_machines();
 
-    // It sees the new groups for the first time in its final poll.
+    // The paused standby learns of the new groups only in the final poll that it makes before it
+    // exits.
     paused.signal(Signal::TERM);
     paused.signal(Signal::CONT);
     for standby in [paused, steady] {
@@ -120,7 +121,8 @@ fn a_standby_fails_if_a_group_that_is_newer_than_its_backup_has_lost_log_and_hea
     site.write_and_wait(1);
     (1..=3).for_each(|id| site.nodes.terminate(id));
 
-    // The earlier standby has read the logs once it reports that they continue.
+    // Cause a short outage, only to synchronize with the standby `early`. When it reports that its
+    // replay has resumed, it has read the archived logs.
     site.server.set(Fault::Down);
     early.log().wait_for("breaks off: cannot");
     site.server.set(Fault::None);

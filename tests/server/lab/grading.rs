@@ -1,4 +1,5 @@
-//! Seeds, points and reports of `lab run`, and `lab grade` on a script that acts like cargo.
+//! Tests the seeds, points and reports of `oarlock lab run`. Also tests `oarlock lab grade`, with a
+//! shell script in place of cargo.
 
 use std::fs;
 use std::process::Output;

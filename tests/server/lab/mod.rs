@@ -1,5 +1,5 @@
-//! `oarlock lab run`, on a script that acts like the suites' test binary, with tests that pass,
-//! fail and hang. The other subcommands of `oarlock lab` are tested in the modules.
+//! Tests `oarlock lab run`. A shell script stands in for the suites' test binary, and has tests
+//! that pass, fail and hang. The submodules test the other subcommands of `oarlock lab`.
 
 mod grading;
 mod student;

@@ -15,7 +15,8 @@ fn lab(folder: &Path, args: &str) -> Output {
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("OARLOCK_")) {
         command.env_remove(name);
     }
-    // The student's crate must neither wait for this build's folder, nor write into it.
+    // The student's crate must use its own target directory. Otherwise its build would wait for the
+    // lock on this workspace's target directory, or write into that directory.
     command.env_remove("CARGO_TARGET_DIR");
     // These tests build much and run little.
     command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0");

@@ -42,7 +42,8 @@ fn a_lost_event_loop_closes_its_port_and_stops_its_store_but_no_other() {
 
 #[test]
 fn a_lost_retry_thread_stops_its_store_and_leaves_no_request_waiting() {
-    // Without a majority the requests time out, and the retry thread calls their callbacks.
+    // Without a majority, the requests time out. Their callbacks then run on the store's retry
+    // thread.
     let network = Network::new(1);
     let peers = [(PeerId(2), network.make_end("1>2") as Arc<dyn End>)].into();
     let request_timeout = Duration::from_millis(100);

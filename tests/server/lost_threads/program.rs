@@ -1,4 +1,5 @@
-//! Each needed thread of `oarlock serve` is made to panic while its node serves.
+//! Injects a panic into each thread that `oarlock serve` needs, one thread at a time, while the
+//! node is serving.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,8 +19,9 @@ use crate::support::processes::oarlock;
 /// How a test brings a thread to its checkpoint.
 #[derive(Clone, Copy, PartialEq)]
 enum Cue {
-    /// The thread halts at its checkpoint when it starts. The node still serves, though perhaps
-    /// only `PING`.
+    /// No action is needed, because the thread reaches its checkpoint when it starts. The
+    /// checkpoint is where the test holds the thread before making it panic. The node still serves
+    /// meanwhile, though perhaps only `PING`.
     Start,
     /// Like `Start`, at a node that is connecting to a peer which is down.
     StartWithPeer,
@@ -142,7 +144,8 @@ impl Node {
         wait_for("a write", || redis::cmd("INCR").arg("writes").exec(&mut self.redis()?).ok());
     }
 
-    /// Triggers `cue` without waiting for a reply, because the thread that would reply may halt.
+    /// Performs the action `cue`, which brings a thread to its checkpoint. Does not wait for a
+    /// reply, because the thread that would reply may be the one that halts.
     fn give(&mut self, cue: Cue) {
         let connect = |addr| TcpStream::connect(addr).expect("the node listens");
         match cue {
@@ -175,7 +178,8 @@ impl Node {
     }
 }
 
-/// Threads whose names differ only in their numbers or their lane have the same body.
+/// Normalizes a thread's name. Threads whose names differ only in a number, or in the lane (the
+/// traffic class) of their connection, run the same code, so testing one of them is enough.
 fn without_numbers(name: &str) -> String {
     name.replace(|letter: char| letter.is_ascii_digit(), "").replace("-b-in", "-u-in")
 }

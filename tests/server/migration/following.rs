@@ -387,9 +387,9 @@ fn a_transaction_that_the_cluster_refuses_is_not_taken_for_another_client() {
     assert_eq!(contents(&mut nodes.redis(1)), contents(&mut theirs));
 }
 
-/// Forwards bytes until the connection ends. The first connection that carries the command `SET k stall` stops
-/// forwarding. Matching only the value would not do, because it may appear first on the connection that compares the
-/// data.
+/// Forwards bytes until the connection ends. To simulate a hung connection, the first connection
+/// that carries the command `SET k stall` stops forwarding. The whole command is matched, because
+/// the value alone may appear earlier, on the connection over which the import compares the data.
 fn relay(mut from: TcpStream, mut to: TcpStream, has_stalled: &AtomicBool) {
     let mut buffer = [0; 4096];
     while let Ok(len @ 1..) = from.read(&mut buffer) {

@@ -15,7 +15,7 @@ fn info(redis: &mut redis::Connection, section: &str) -> String {
     query(redis, &format!("INFO {section}"))
 }
 
-/// A Redis that is a replica of `master`, once it has that one's keys.
+/// Starts a Redis as a replica of `master`, and waits until it has received the master's keys.
 fn replica_of(nodes: &Nodes, master: &Redis) -> (Redis, redis::Connection) {
     let dir = nodes.path().join("replica");
     std::fs::create_dir(&dir).unwrap();
@@ -161,8 +161,8 @@ fn a_failover_by_sentinel_ends_the_import_unless_it_has_the_name_of_the_master()
         import.signal(Signal::INT);
     }
 
-    // The old master keeps acting as a master for a few more seconds, and has no replica left that it could
-    // report.
+    // Start an import from the old master. After the failover it keeps acting as a master for a few
+    // more seconds. It has no replica left, so its list of replicas does not reveal the failover.
     let mut command = import_at(&too_late, 1, format!("redis://127.0.0.1:{}", source.port));
     let mut late =
         Process::start(command.arg("--follow"), too_late.path().join("import.log")).unwrap();

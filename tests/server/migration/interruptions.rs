@@ -1,4 +1,5 @@
-//! An import of collections that go in pieces, while the tool and a node are killed.
+//! Imports collections that are so large that they are sent in several pieces, while the import
+//! tool and a node are killed.
 
 use std::fs;
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -33,9 +34,11 @@ fn file() -> Vec<u8> {
     file
 }
 
-/// Forwards the replies of `node` to `tool`, except the reply to the second piece. Then reports the `stall`.
+/// Forwards the replies of `node` to the import `tool`, but withholds the reply to the second piece
+/// of a collection. Signals on `stall` when it has done so.
 fn withhold_a_reply(node: &TcpStream, mut tool: &TcpStream, stall: &Sender<()>) -> io::Result<()> {
-    // The transaction that first deletes the key has such a reply too.
+    // The reply to a piece begins with these bytes. So does the reply to the transaction that first
+    // deletes the key, so the second piece is the third match.
     const REPLY_TO_PIECE: &[u8] = b"*1\r\n:";
     let mut node = BufReader::new(node);
     let mut replies = Vec::new();
@@ -52,8 +55,9 @@ fn withhold_a_reply(node: &TcpStream, mut tool: &TcpStream, stall: &Sender<()>) 
     Ok(())
 }
 
-/// An import that reaches node `id` through a proxy, and stalls with a piece that is executed but not answered.
-/// So a kill cannot come too early or too late.
+/// Prepares an import that connects to node `id` through a proxy. The proxy withholds the reply to
+/// a piece that the node has executed, so the import stalls there. The receiver gets a message at
+/// that point, so the test can kill a process at exactly that moment.
 fn stalling_import(nodes: &Nodes, id: usize) -> (Command, Receiver<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy_addr = listener.local_addr().unwrap().to_string();

@@ -72,12 +72,13 @@ fn a_check_predicts_whether_the_data_fits_maxmemory_and_each_groups_share() {
     let (code, said) = check_with("210k");
     assert!(code == 0 && said.contains("They may not fit"), "{said}");
 
-    // An import that has filled the cluster is repeated. Its error must say that the import has
-    // begun and can be resumed.
+    // Repeat an import that has failed because the cluster was full. The error must say that the
+    // import has begun and can be resumed.
     query::<()>(&mut redis, "FLUSHALL");
     query::<()>(&mut redis, "CONFIG SET maxmemory 1");
     assert_eq!(outcome(&mut import_at(&nodes, 1, "keys.rdb")).0, 1);
-    // This also fills the other group, in which the import tests its permissions.
+    // Fill the other group too. The import checks its permissions with a key that has this hash
+    // tag, and that check must cope with a full group.
     query::<()>(&mut redis, "SET {oarlock-import}filler x");
     let (code, said) = outcome(&mut import_at(&nodes, 1, "keys.rdb"));
     assert!(code == 1 && said.contains("CONFIG SET maxmemory"), "{said}");

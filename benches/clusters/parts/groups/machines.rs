@@ -17,7 +17,8 @@ const SIZES: [usize; 3] = [3, 6, 12];
 const REPLICAS: u8 = 3;
 const KEYS: usize = 100_000;
 
-/// Returns a row for each size. Three nodes have one group, and a larger cluster has one for each node.
+/// Returns a table with a row for each cluster size. The cluster of three nodes has one group, and
+/// each larger cluster has one group per node.
 pub(crate) fn busiest_node(plan: &Plan) -> String {
     let plan = &plan.with_long_turns();
     let mut table = format!(

@@ -19,7 +19,8 @@ use crate::plan::Plan;
 /// The number of slots that change their owner together.
 const SLOTS_A_MIGRATION: u16 = 256;
 const POLL_EVERY: Duration = Duration::from_millis(20);
-/// The polled node may learn of a new owner this much later than the clients do.
+/// The benchmark polls one node for the owners of slots. That node may learn of a new owner up to
+/// this much later than the clients do.
 const SEEN_WITHIN: Duration = Duration::from_millis(50);
 
 /// One write of a client.

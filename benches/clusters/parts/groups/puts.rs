@@ -15,7 +15,8 @@ const KEYS: usize = 1000;
 /// The name of a load, and the function that measures its puts per second.
 type Load<'a> = (&'a str, &'a dyn Fn(&Nodes) -> f64);
 
-/// Returns a row for clients that stay at one node, and two for cluster clients.
+/// Returns a table with three rows. In the first, each client stays at one node. In the other two,
+/// clients send each put to the leader of its slot, without and with pipelining.
 pub(crate) fn four_against_one(plan: &Plan) -> String {
     let count = if plan.is_test { 2 } else { 4 };
     let one = groups::start(3, 1, None, &plan.dir);

@@ -1,5 +1,5 @@
-//! One node compared with one Redis or Valkey, and three nodes compared with one with two replicas. All
-//! sync every write.
+//! Compares command rates in two setups: one Oarlock node with one Redis or Valkey server, and
+//! three Oarlock nodes with a primary that has two replicas. All servers sync every write.
 
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Write as _};
@@ -14,7 +14,8 @@ use crate::harness::nodes::Nodes;
 use crate::harness::system::System;
 use crate::plan::Plan;
 
-/// What a job queue does for a job: it numbers, stores, queues, announces and takes it.
+/// A script with the commands that a job queue runs for one job. It allocates an id, stores the
+/// job, enqueues it, announces it, and dequeues it.
 const JOB_SCRIPT: &str = "local id = redis.call('incr', KEYS[1])
 redis.call('hset', KEYS[1] .. id % 5000, 'data', ARGV[1], 'opts', cjson.encode({attempts = 3, id = id}))
 redis.call('lpush', KEYS[1] .. 'wait', id)
@@ -29,7 +30,8 @@ const REPLICAS_WITHIN: u64 = 30_000;
 /// How the commands of one row are sent.
 enum Sender {
     Benchmark(Load),
-    /// One client sends these commands at once, again and again. `redis-benchmark` cannot mix commands.
+    /// One client repeatedly sends these commands as a pipeline. This load does not use
+    /// `redis-benchmark`, which cannot mix commands.
     Pipeline(Vec<String>),
 }
 
@@ -79,7 +81,8 @@ pub(crate) fn beside_redis(plan: &Plan) -> String {
     table
 }
 
-/// The loads of one command each, in their order: `GET` reads what `SET` wrote.
+/// The loads that consist of a single command. They must run in this order, because `GET` reads the
+/// keys that `SET` has written.
 pub(super) fn single_commands(script_hash: &str) -> Vec<(&'static str, Load)> {
     let element = "e".repeat(64);
     let value = "v".repeat(256);
@@ -125,7 +128,8 @@ fn rows(script_hash: &str) -> Vec<(&'static str, Sender)> {
 }
 
 impl Sender {
-    /// Runs one turn at `addr`, and returns the commands per second. Panics at an error reply.
+    /// Runs this load at `addr` for the length of one measurement, and returns the commands per
+    /// second. Panics on an error reply.
     fn rate_at(&self, addr: &str, plan: &Plan) -> f64 {
         let commands = match self {
             Self::Benchmark(load) => return load.rate_at(addr, plan),

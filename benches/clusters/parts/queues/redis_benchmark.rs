@@ -5,7 +5,8 @@ use std::process::Command;
 use crate::harness::system::System;
 use crate::plan::Plan;
 
-/// What a part prints in place of its table if it lacks its programs.
+/// The text that a benchmark prints in place of its table if the programs that it needs are not
+/// installed.
 pub(super) const NOT_INSTALLED: &str =
     "Not measured: install `redis-server` and `redis-benchmark`.\n";
 
@@ -33,7 +34,8 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Runs one turn at `addr`, and returns the commands per second. Panics at an error reply.
+    /// Runs this load at `addr` for the length of one measurement, and returns the commands per
+    /// second. Panics on an error reply.
     pub(super) fn rate_at(&self, addr: &str, plan: &Plan) -> f64 {
         let (host, port) = addr.split_once(':').expect("an address has a port");
         let count = if plan.is_test { self.count / TEST_DIVISOR } else { self.count };

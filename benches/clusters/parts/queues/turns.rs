@@ -8,8 +8,9 @@ pub(super) fn rounds(plan: &Plan) -> usize {
     plan.rounds.div_ceil(5)
 }
 
-/// Measures the rates of two loads in turns. Returns three cells of a table: the median of each rate,
-/// and the median of the first rate divided by the second.
+/// Measures the rates of two loads alternately, over several rounds. Returns three cells of a
+/// table: the median rate of each load, and the median of the ratio of the first rate to the
+/// second.
 pub(super) fn compare<L>(plan: &Plan, loads: [L; 2], rate_of: impl Fn(&L) -> f64) -> String {
     let round = |_| loads.each_ref().map(&rate_of);
     let rounds: Vec<[f64; 2]> = (0..rounds(plan)).map(round).collect();

@@ -1,4 +1,5 @@
-//! The baseline of the library: three threads that pass commands on, without protocol, log or codec.
+//! The baseline for the comparison of Raft libraries: three threads that only pass commands to each
+//! other, without a consensus protocol, a log or a codec.
 //!
 //! The leader takes all commands from its inbox and sends them to both followers as one batch. It
 //! answers the callers when one follower has acknowledged the batch. Batches are pipelined.

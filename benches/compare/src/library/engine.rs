@@ -1,5 +1,5 @@
-//! raft-engine behind a writer thread. All queued jobs go into one synced write, and are acknowledged
-//! after it.
+//! A writer thread for the raft-engine log store. The thread combines all queued jobs into one
+//! synced write, and then acknowledges them.
 
 use std::path::Path;
 use std::sync::Arc;

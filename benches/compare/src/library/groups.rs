@@ -48,8 +48,9 @@ pub fn groups(plan: Plan, parent: &Path) -> String {
     text
 }
 
-/// Runs the sides in turn; a side is a set of groups that run at once. Returns each side's total
-/// commands per second in each round.
+/// Compares several *sides*, each of which is a set of groups that run at the same time. Each round
+/// measures the sides one after the other. Returns each side's total commands per second in each
+/// round.
 fn take_turns(plan: Plan, callers: u64, sides: &mut [Vec<Contender>]) -> Vec<Vec<f64>> {
     let mut rates = vec![Vec::new(); sides.len()];
     // The first round warms up.

@@ -1,12 +1,13 @@
 //! Compares replicated state machines within one process: Oarlock, raft-rs, openraft, and a baseline
 //! of threads that only pass commands on.
 //!
-//! Every system has three peers, each with its own threads, log and state machine. The commands come
-//! from threads that wait for each answer, or from one thread that keeps a thousand in flight. The
-//! systems take short turns.
+//! Every system has three peers, each with its own threads, log and state machine. The commands
+//! come from threads that wait for each answer, or from one thread that keeps a thousand in flight.
+//! The systems are measured alternately, for a short time each.
 //!
-//! Answers are checked: each names its command, and how many commands were applied up to it. In the
-//! end, all peers of a system must have applied all its commands, in the same order.
+//! The results are checked. Each result has the number of its command, and the count of commands
+//! applied so far. In the end, all peers of a system must have applied all its commands, in the
+//! same order.
 
 mod baseline;
 mod command;
@@ -34,8 +35,9 @@ use self::window::Window;
 pub trait System: Send + Sync {
     /// Replicates a command, and waits until the leader has applied it.
     fn submit(&self, number: u64) -> Answer;
-    /// Submits `count` commands, numbered from `first`, without waiting. The caller has taken room
-    /// for them in `window`, which receives the answers.
+    /// Submits `count` commands, numbered from `first`, without waiting. `window` limits the
+    /// commands in flight, and receives their results. The caller has already reserved capacity in
+    /// it for these commands.
     fn submit_all(&self, first: u64, count: u64, window: &Arc<Window>);
     /// What each peer has applied.
     fn applied(&self) -> Vec<Arc<Applied>>;

@@ -118,7 +118,8 @@ impl System for OpenRaft {
         let window = Arc::clone(window);
         let written = self.runtime.block_on(node.client_write_many(commands));
         let mut written = written.expect("a node that runs").ready_chunks(1000);
-        // Each task waits for the previous one, so that the window gets the answers in order.
+        // Each task waits for the previous task, so that `window` receives the results in the order
+        // of the commands.
         let before = self.collecting.lock().take();
         let collecting = self.runtime.spawn(async move {
             if let Some(before) = before {

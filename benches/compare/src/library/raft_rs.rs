@@ -1,5 +1,5 @@
-//! raft-rs: three nodes with one thread each. A thread proposes or steps everything in its inbox, and
-//! then handles one `Ready` for all of it.
+//! raft-rs: three nodes with one thread each. A thread passes each command in its inbox to
+//! `propose`, and each message to `step`. It then handles one `Ready` for the whole batch.
 //!
 //! Messages pass between the threads without being encoded. The log is raft-rs's `MemStorage`. For a
 //! durable log, each batch is first written to raft-engine with one sync, and is still read from

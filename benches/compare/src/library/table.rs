@@ -54,8 +54,9 @@ pub fn failover(plan: Plan) -> String {
     text
 }
 
-/// Returns a table of commands per second, and of the ratios of the first side (Oarlock) to each
-/// other side within a round. All figures are medians of the rounds.
+/// Returns a table with the commands per second of each system in `sides`. The table also has the
+/// ratio of the first system (Oarlock) to each other system, computed within each round. All
+/// figures are medians over the rounds.
 fn table(plan: Plan, parent: &Path, sides: &[(&str, Start)]) -> String {
     let mut text = String::new();
     say(&mut text, &machine());

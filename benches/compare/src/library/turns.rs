@@ -98,8 +98,9 @@ pub fn run(plan: Plan, load: Load, contenders: &mut [Contender]) -> Vec<Vec<f64>
     rates
 }
 
-/// The order of the turns in a round. A system may leave the disk busy, so each should follow each
-/// other equally often: the direction alternates, and the first system changes every second round.
+/// The order in which the systems are measured in a round. A system may leave the disk busy, which
+/// slows down the next one. So each system should follow each other system equally often. To that
+/// end, the direction alternates, and the first system changes every second round.
 fn order(count: usize, round: usize) -> Vec<usize> {
     let first = round / 2;
     let nth = |step| if round.is_multiple_of(2) { first + step } else { first + count - step };
@@ -143,7 +144,8 @@ fn closed_loop(system: &Arc<dyn System>, callers: u64, turn: Duration) -> (u64, 
     (done.load(Ordering::Relaxed), began.elapsed())
 }
 
-/// One thread that refills its window as soon as a quarter of it is free.
+/// Generates load from one thread that does not wait for each result. The thread keeps a limited
+/// number of commands in flight, and submits more as soon as a quarter of that capacity is free.
 fn flood(system: &dyn System, turn: Duration) -> (u64, Duration) {
     let window = Arc::new(Window::new(IN_FLIGHT, 0));
     let began = Instant::now();

@@ -19,7 +19,8 @@ pub(super) enum Party {
 }
 
 pub(crate) struct Interceptor {
-    /// The ends through which requests are repeated. Those of their senders may be gone.
+    /// The ends through which captured requests are delivered again. The ends of the original
+    /// senders cannot be used, because they may have been dropped.
     repeater: Arc<ClientEnds>,
     state: Mutex<State>,
 }
@@ -45,7 +46,8 @@ impl Interceptor {
         Arc::new(Self { repeater: ClientEnds::new(network), state: Mutex::default() })
     }
 
-    /// The function with which `from` creates ends in `ends` that go through this interceptor.
+    /// Returns the function with which the client `from` connects to servers. The function creates
+    /// each end in `ends`, and routes its requests through this interceptor.
     pub(super) fn connect(self: &Arc<Self>, from: Party, ends: Arc<ClientEnds>) -> Connect {
         let interceptor = Arc::clone(self);
         Arc::new(move |_, name| {
@@ -97,7 +99,8 @@ struct InterceptedEnd {
 }
 
 impl InterceptedEnd {
-    /// Each delivery of the request waits for the reply, so that requests arrive in order.
+    /// Captures a request so that a test can deliver it again. Each repeated delivery waits for the
+    /// reply, so that several requests arrive in order.
     fn repeatable(&self, method: Method, args: Vec<u8>) -> Overheard {
         let (Party::Clerk(from) | Party::Controller(from)) = self.from;
         let repeater = Arc::clone(&self.interceptor.repeater);

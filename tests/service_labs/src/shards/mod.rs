@@ -40,7 +40,8 @@ fn run_on_stored_shards(test: Test<StoredShards>) {
     run_test(test, || stored_shards(&ShardService::new()));
 }
 
-/// Like `rejection_4b`, but the old group has held the keys that it must refuse.
+/// Like `rejection_4b`, but group A owned the keys that it must refuse, until they migrated to
+/// group B.
 #[test]
 fn rejection_after_a_move_4b() {
     run_scene(|| {
@@ -58,8 +59,9 @@ fn rejection_after_a_move_4b() {
     });
 }
 
-/// Like `challenge2_partial_4b`. Group C serves its keys until they have moved, so only its crash
-/// shows that group B has got them.
+/// Like `challenge2_partial_4b`, adapted to Oarlock, in which the source group C keeps serving its
+/// keys during the migration. A successful read therefore does not show that group B has the keys,
+/// so the test crashes group C first.
 #[test]
 fn partial_move_without_the_old_group_4b() {
     const VALUE_BYTES: usize = 1000;
@@ -82,8 +84,8 @@ fn partial_move_without_the_old_group_4b() {
     });
 }
 
-/// `TestBasic` of the configurations of 2025: each has the groups that have joined, with their
-/// servers, and they share all shards evenly.
+/// The course's `TestBasic` for configurations, in the form of 2025. Each configuration must list
+/// the groups that have joined, with their servers, and must divide all shards evenly among them.
 #[test]
 fn balanced_configs_5a() {
     const SHARDS: u16 = 12;
@@ -119,7 +121,8 @@ fn restart_in_a_copy_5b() {
             lab_2025::Lab::with(stored_shards(&service), name, true, Some(10_000), VALUE_BYTES);
         let group = lab.new_group();
 
-        // Only a page on its way to the new group is this large.
+        // Hold back the copying of the shard. The only requests of this size are the pages (batches
+        // of keys) that the controller sends to the new group.
         service.interceptor.hold_from(Some(VALUE_BYTES));
         thread::scope(|scope| {
             scope.spawn(|| lab.toggle(group));
@@ -134,8 +137,9 @@ fn restart_in_a_copy_5b() {
     });
 }
 
-/// In the library's suites a group is down before a change begins. Here it crashes at a random step
-/// of the change, which lost messages make long. Then another controller takes over.
+/// Crashes a group at a random step of a configuration change, and then lets another controller
+/// take over. Lost messages make the change long enough for that. In the suites of `oarlock-lab`,
+/// by contrast, the group is already down when the change begins.
 #[test]
 fn crash_at_any_step_5c() {
     const ROUNDS: usize = 4;

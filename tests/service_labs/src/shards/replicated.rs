@@ -18,7 +18,8 @@ pub(crate) fn shards(service: &Arc<ShardService>) -> Shards {
 
 struct Clients(Arc<ShardService>);
 
-/// A clerk of `controllers`. Which of them it asks first depends on its own number `from`.
+/// Creates a clerk of the controller, whose servers are `controllers`. The server that the clerk
+/// tries first depends on `from`, the clerk's number in the network.
 fn controller_clerk(from: usize, controllers: Range<usize>, connect: &Connect) -> ControllerClerk {
     let mut ends: Vec<_> = controllers.map(|server| end_to(connect, server)).collect();
     let first = from % ends.len();

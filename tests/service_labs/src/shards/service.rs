@@ -1,5 +1,5 @@
-//! The servers of the groups and of the root, and the translation between the labs' keys and
-//! configurations and Oarlock's.
+//! Runs the servers of the replica groups, and those of the *root*, which stores the shard
+//! configurations. Also converts keys and configurations between the labs' form and Oarlock's.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -26,7 +26,8 @@ pub(crate) struct ShardService {
     pub(crate) interceptor: Arc<Interceptor>,
     /// For each shard, a hash tag whose slot lies in that shard.
     tags: Vec<String>,
-    /// The servers that each group has had. Those that have crashed are gone.
+    /// All servers that each group has ever had. The reference to a server that has crashed can no
+    /// longer be upgraded.
     members: Mutex<BTreeMap<u64, Vec<Weak<GroupMember>>>>,
 }
 
@@ -60,12 +61,14 @@ impl ShardService {
         members.iter().find_map(|member| member.upgrade()?.state_size())
     }
 
-    /// `key` prefixed with a hash tag that puts it into the shard that the labs give it.
+    /// Prefixes `key` with a hash tag, so that Oarlock puts the key into the same shard as the
+    /// labs' own mapping does.
     pub(super) fn tagged(&self, key: &str) -> String {
         format!("{}{key}", self.tags[shard_of(key)])
     }
 
-    /// The function with which `party` creates its ends. The ends work until it is dropped.
+    /// Returns the function with which the client `party` creates its ends. The ends work until
+    /// that function is dropped.
     pub(super) fn connect(&self, party: Party) -> Connect {
         self.interceptor.connect(party, ClientEnds::new(&self.bench.network))
     }

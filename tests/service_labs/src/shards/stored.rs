@@ -31,8 +31,9 @@ pub(crate) fn stored_shards(service: &Arc<ShardService>) -> StoredShards {
     StoredShards::new(Box::new(servers), Box::new(clients))
 }
 
-/// The configurations that the test has been shown, by the text of the labs' form. Oarlock makes a
-/// configuration only from an earlier one, so the labs' form cannot be converted back.
+/// Maps each configuration that the test has seen, as text in the labs' form, back to Oarlock's
+/// original. The map is needed because the labs' form cannot be converted back: Oarlock can create
+/// a configuration only by changing an earlier one.
 #[derive(Default)]
 struct Configs(Mutex<BTreeMap<String, Config>>);
 
@@ -150,7 +151,8 @@ impl ShardController for OarlockController {
     }
 }
 
-/// A clerk that puts each key into the shard that the labs give it.
+/// A clerk that prefixes each key with a hash tag, so that the key lands in the shard that the labs
+/// expect.
 struct TaggingClerk {
     service: Arc<ShardService>,
     clerk: OarlockClerk,

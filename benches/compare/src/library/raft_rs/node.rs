@@ -16,7 +16,8 @@ use crate::library::command::{Answer, Applied, Tally};
 use crate::library::window::Window;
 
 const TICK: Duration = Duration::from_millis(10);
-/// The same time-outs as for all systems, long enough that a busy machine causes no election.
+/// The heartbeat interval, in ticks. All compared systems use the same time-outs, which are long
+/// enough that a busy machine causes no election.
 const HEARTBEAT_TICKS: usize = 5;
 const ELECTION_TICKS: usize = 100;
 /// The log in memory is compacted in steps of this many entries, and keeps at least as many.
@@ -167,7 +168,8 @@ impl Node {
                 None => {}
             }
         }
-        // Only one window is in use at a time. It gets all its answers in one call.
+        // Only one `Window` is in use at a time, so all results of this batch can be passed to it
+        // in one call.
         if let Some(window) = window {
             window.answered(answers);
         }
