@@ -78,6 +78,8 @@ pub fn mem_put_many_clients_reliable_2(versioned: Versioned) {
     const ROUNDS: u64 = 20;
     const MEASURED_ROUNDS: u64 = 4;
     const PUTS_PER_ROUND: u64 = CLIENTS / KEYS / ROUNDS;
+    /// Lets a server with a log finish the snapshot that a round has started, which takes memory until it is written.
+    const SETTLING_TIME: Duration = Duration::from_millis(100);
 
     let cluster = &VersionedCluster::new(versioned, "(2): memory use of many put clients", true);
     let value = &cluster.random.text(1000);
@@ -96,6 +98,7 @@ pub fn mem_put_many_clients_reliable_2(versioned: Versioned) {
                 });
             }
         });
+        sleep(SETTLING_TIME);
         let heap = INSTRUMENTED_SYSTEM.stats();
         heap.bytes_allocated.saturating_sub(heap.bytes_deallocated) as u64
     };

@@ -77,7 +77,8 @@ pub(crate) struct Scheduler {
     pub(crate) running: ThreadId,
     /// If set, this thread gets the next turn instead of a random one, provided that it can run.
     pub(crate) next: Option<ThreadId>,
-    threads: Vec<Option<Thread>>,
+    /// Indexed by `ThreadId`. Ids are not reused, so the threads are boxed to keep the entries of finished ones small.
+    threads: Vec<Option<Box<Thread>>>,
     /// The threads by the first address of their thread-local variables.
     by_locals: BTreeMap<(ProcessId, usize), ThreadId>,
     runnable: Vec<ThreadId>,
@@ -147,7 +148,7 @@ impl Scheduler {
             signal: None,
             deadline: None,
         };
-        self.threads.push(Some(thread));
+        self.threads.push(Some(Box::new(thread)));
         self.threads.len() - 1
     }
 
@@ -163,7 +164,7 @@ impl Scheduler {
 
     pub(crate) fn remove_threads(&mut self, is_removed: impl Fn(&Thread) -> bool) {
         for id in 0..self.threads.len() {
-            if self.threads[id].as_ref().is_some_and(&is_removed) {
+            if self.threads[id].as_deref().is_some_and(&is_removed) {
                 self.remove_thread(id);
             }
         }
