@@ -133,6 +133,7 @@ impl Scheduler {
     }
 
     /// Adds a thread that is neither runnable nor waiting. It gets no turn until the caller makes it runnable.
+    /// The exception is the first thread of a run, which starts as the running thread.
     pub(crate) fn add_thread(
         &mut self,
         host: Host,

@@ -6,8 +6,8 @@
 //! request, and it needs no password, unlike `INFO`.
 //!
 //! The types below duplicate the wire encoding of `ClusterStatus` in `oarlock-server`. Importing that type would make
-//! every user of this crate compile the whole server. The copy cannot become outdated, because released versions use
-//! this encoding, so the order of its fields and variants never changes.
+//! every user of this crate compile the whole server. The duplication is safe because released versions use this
+//! encoding, so its existing fields and variants must keep their order.
 
 use std::net::SocketAddr;
 use std::time::Duration;

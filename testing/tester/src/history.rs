@@ -87,9 +87,8 @@ impl History {
 
     /// Fails if the repeated command of `step` changed the state.
     ///
-    /// Checks that applying the command of `step` a second time has not changed the state. If the user has supplied a
-    /// query, only the query's result is compared. The full state may legitimately change, because a state machine may
-    /// record the duplicates that it has seen.
+    /// If the user has supplied a query, only the query's result is compared. The full state may legitimately change,
+    /// because a state machine may record the duplicates that it has seen.
     fn require_no_effect(&self, step: usize) {
         let [.., before, after] = &self.states[..] else { return };
         let has_effect = match before.query {

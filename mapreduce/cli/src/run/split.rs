@@ -191,8 +191,8 @@ fn is_table(file: &InputFile) -> bool {
 }
 
 /// Whether the first line of `text` looks like a header. That requires at least two fields, of which at least half look
-/// like column names. In addition, more than 90% of the rows below must have at least as many fields, and must not
-/// repeat a column's name in that column.
+/// like column names or years, and the line must not start like JSON. In addition, more than 90% of the rows below must
+/// have at least as many fields, and must not repeat a column's name in that column.
 fn has_header(text: &str) -> bool {
     let lines: Vec<_> = text.lines().take(HEAD_ROWS).collect();
     let [first, rows @ ..] = &lines[..] else { return false };

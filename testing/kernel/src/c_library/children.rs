@@ -30,8 +30,8 @@ pub const PRELOAD_LIBRARY: &str = "liboarlock_kernel_preload.so";
 
 /// The virtual time that a program takes to start.
 ///
-/// The virtual time that a child process takes to start. If starting took no time, a test that polls by running a tool
-/// in a loop would start far more processes than it does in real time.
+/// If starting took no time, a test that polls by running a tool in a loop would start far more processes than it does
+/// in real time.
 const LOAD_TIME: Duration = Duration::from_millis(50);
 
 /// Attaches this process to its parent's simulation, and returns when the scheduler first lets this process run. The

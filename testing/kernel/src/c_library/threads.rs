@@ -16,8 +16,8 @@ use crate::turn::{Call, Identity};
 
 /// The CPU count of every host, regardless of the real machine.
 ///
-/// The number of CPUs that a simulated thread sees. A cgroup's CPU quota can still lower the count that Rust's
-/// `available_parallelism` reports, and the same seed then gives a different run.
+/// A cgroup's CPU quota can still lower the count that Rust's `available_parallelism` reports, and the same seed then
+/// gives a different run.
 const PROCESSORS: usize = 2;
 
 type Routine = extern "C" fn(*mut c_void) -> *mut c_void;

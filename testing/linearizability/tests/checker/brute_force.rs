@@ -52,9 +52,8 @@ fn apply(operation: &Operation, state: &str) -> Option<String> {
 
 /// Checks a reported violation.
 ///
-/// Asserts that `violation` is a correct explanation. The violation's `order` must be a valid linearization that
-/// contains every operation that returned before the offending one. Once the offending operation is included, no
-/// linearization may exist.
+/// The violation's `order` must be a valid linearization that contains every operation that returned before the
+/// offending one. Once the offending operation is included, no linearization may exist.
 #[track_caller]
 pub(crate) fn assert_explained(history: &History, violation: &Violation) {
     let all = operations(history);

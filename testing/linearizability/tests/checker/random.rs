@@ -64,7 +64,7 @@ fn the_checker_agrees_with_a_brute_force_search() {
 }
 
 /// Generates a linearizable history of several clients on one or two keys. Each operation is executed at a random
-/// moment between its call and its return.
+/// moment between its call and its return. A write that never returns may or may not be executed.
 fn executed(rng: &mut Rng) -> Vec<Operation> {
     let tokens = rng.bool();
     let keys = if rng.u32(0..5) == 0 { 2 } else { 1 };

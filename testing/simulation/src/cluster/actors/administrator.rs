@@ -116,8 +116,8 @@ impl Cluster {
         }
     }
 
-    /// The cluster's configuration as an administrator would see it. This is the configuration of the most recent
-    /// leader or, failing that, of the running peer with the highest term.
+    /// The cluster's configuration as an administrator would see it. This is the configuration of the running leader
+    /// with the highest term or, if there is no leader, of the running peer with the highest term.
     fn apparent_configuration(&self) -> Option<Configuration> {
         let peer = self.nodes.peers().max_by_key(|peer| (peer.is_leader(), peer.current_term()))?;
         let configuration = peer.configuration();

@@ -32,7 +32,7 @@ pub(crate) struct LeaderRecord {
     /// When each member last replied.
     pub(crate) last_heard: BTreeMap<PeerId, Instant>,
     /// For each follower, the entries at which it has rejected an `AppendEntries` because of a log mismatch. The list
-    /// is cleared when the follower accepts a request.
+    /// is cleared by any other reply from that follower.
     pub(crate) conflicts: BTreeMap<PeerId, Vec<EntryId>>,
 }
 

@@ -186,8 +186,9 @@ impl Queue {
     }
 
     /// Checks that the blocked worker received its job soon after `due_since`, the time from which a job was available.
-    /// The check is skipped after any fault except a full disk on the worker's node. Such a node cannot store new log
-    /// entries, but it can still reach the leaders, and so must still serve the worker.
+    /// The check is skipped in runs that change the groups, and if there was a fault during the wait or just before it.
+    /// The only fault that does not skip the check is a full disk on the worker's node. Such a node cannot store new
+    /// log entries, but it can still reach the leaders, and so must still serve the worker.
     fn check_wake_up(&self, due_since: Duration) {
         let now = elapsed();
         let time = due_since.saturating_sub(WAKE_UP_MAX)..now;

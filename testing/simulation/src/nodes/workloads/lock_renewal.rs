@@ -17,9 +17,9 @@ use crate::nodes::world::{World, name_of};
 
 const TIME_TO_LIVE: Duration = secs(6);
 
-/// A renewal must succeed if the lock has at least this much time left when the renewal is sent. The product guarantees
-/// that a long-running command cannot make a renewed lock expire, provided that the lock had 3 s left when that command
-/// began.
+/// In a healthy cluster, a renewal must succeed if the lock has at least this much time left when the renewal is sent.
+/// The product guarantees that a long-running command cannot make a renewed lock expire, provided that the lock had 3 s
+/// left when that command began.
 const TIME_LEFT_MIN: Duration = secs(4);
 
 const RENEW: &str =

@@ -283,8 +283,8 @@ impl<'a> Samples<'a> {
     /// The table for counting column `number` of `sample`, which has that column.
     fn numbered_table(&self, sample: &Sample, number: usize, has_header: Option<bool>) -> Table {
         // Detect title rows above the table. Spreadsheets pad a title with delimiters to the table's width, so it looks
-        // like a data row with only one filled cell. Such a row is taken as a title only if a blank line follows it, or
-        // if a table of more than two columns is known to have a header.
+        // like a data row with only one filled cell. Such a padded row is taken as a title only if a blank line follows
+        // it, or if a table of more than two columns is known to have a header.
         let is_title = |row: &Row, next: &Row| {
             let is_set_apart =
                 row.end < next.start || (has_header == Some(true) && sample.width > 2);
