@@ -527,8 +527,8 @@ impl Keyspace {
         }
     }
 
-    /// How many expired keys have been removed since the last call. Keys in slots that are migrating into or out of
-    /// this group (`is_foreign`) are not counted.
+    /// How many expired keys have been removed since the last call. Keys in slots that this group is still receiving,
+    /// or has already handed over to another group (`is_foreign`), are not counted.
     #[doc(hidden)]
     pub fn take_expired_count(&mut self) -> u64 {
         std::mem::take(&mut self.expired_count)

@@ -133,8 +133,9 @@ impl DataCommand {
         db: u8,
         protocol: Protocol,
     ) -> CommandResult<Planned> {
-        // A typed operation (a dedicated variant of `Op`) has no database field, so it can be used only for database 0.
-        // Commands on settings are an exception, because they do not depend on the selected database.
+        // The typed operation (a dedicated variant of `Op`) for a data command has no database field, so it can be used
+        // only for database 0. Commands on settings are an exception, because they do not depend on the selected
+        // database.
         if (db == 0 || self.routing == Routing::Settings)
             && let Some(to_operation) = self.to_operation
             && let Some(op) = to_operation(&mut arguments)?

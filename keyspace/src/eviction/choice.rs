@@ -73,8 +73,8 @@ impl Keyspace {
         self.usage.fit(order, key_count, memory_bytes.unwrap_or(u64::MAX) / USAGE_MEMORY_DIVISOR);
     }
 
-    /// Applies an eviction entry: deletes keys of `choice` until the data is within its limit again. Skips keys that
-    /// the policy no longer allows to be evicted. Returns the number of deleted keys.
+    /// Applies an eviction entry: deletes keys of `choice` until the data is slightly below its limit (`target_of`).
+    /// Skips keys that the policy no longer allows to be evicted. Returns the number of deleted keys.
     #[doc(hidden)]
     pub fn evict(&mut self, choice: &Choice) -> u64 {
         let Some((policy, limit)) = self.settings.eviction_policy().zip(self.share_of_maxmemory())

@@ -37,8 +37,9 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("upper", |lua| transform(lua, <[u8]>::make_ascii_uppercase)),
 ];
 
-/// Charges for a built-in function such as `string.byte`, whose work does not depend on the length of its string. The
-/// charge covers only the two position arguments, which may be strings that Lua has to parse as numbers.
+/// Charges for a built-in function such as `string.byte`, which reads only as much of its string as it returns. The
+/// results are charged after the call. So this charge covers only the two position arguments, which may be strings that
+/// Lua has to parse as numbers.
 fn charge_slice(lua: &mut Stack<'_>) -> Result<Return> {
     lua.string(1)?;
     charge_scan_of(lua, 2..=3)

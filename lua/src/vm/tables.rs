@@ -168,8 +168,8 @@ impl Stack<'_> {
         let rounds = elements.len().max(1).ilog2() as usize + 1;
         meter.spend(elements.len() / SLOTS_SCANNED_PER_STEP)?;
 
-        // Elements that compare equal are indistinguishable, so an unstable sort gives the same result as Lua's own
-        // algorithm.
+        // Elements that compare equal here are the same value (`total_cmp` puts -0 before 0), so the result does not
+        // depend on the sorting algorithm.
         if elements.iter().all(|value| value.number().is_some_and(|number| !number.is_nan())) {
             meter.spend(rounds * elements.len() / 2)?;
             let number = |value: &Value| value.number().unwrap_or_default();

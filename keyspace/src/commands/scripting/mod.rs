@@ -145,7 +145,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
 /// if the script declares neither `no-writes` nor `allow-oom`.
 ///
 /// `script` is the command's first argument: a source, a SHA-1 or a function's name. If the script has no shebang line
-/// or is not found, the result is whether `command` itself has the flag `denyoom`.
+/// or is not found, or if `command` is a read-only variant such as `EVAL_RO`, the result is whether `command` itself
+/// has the flag `denyoom`.
 pub(crate) fn declares_growth(data: &Database<'_>, command: &DataCommand, script: &[u8]) -> bool {
     let has_excuse = has_flag(data, command, script, &[b"no-writes", b"allow-oom"]);
     has_excuse.map_or(command.has(DenyOom), |has_excuse| !has_excuse)
@@ -158,7 +159,8 @@ pub(crate) fn allows_oom(data: &Database<'_>, command: &DataCommand, arguments: 
 }
 
 /// Whether the script or function that `command` runs declares one of these `flags`. `script` is the command's first
-/// argument. Returns `None` if the script is not found, or has no shebang line in which it could declare flags.
+/// argument. Returns `None` if the script is not found, or has no shebang line in which it could declare flags. It also
+/// returns `None` for any command other than `EVAL`, `EVALSHA` and `FCALL`.
 fn has_flag(
     data: &Database<'_>,
     command: &DataCommand,

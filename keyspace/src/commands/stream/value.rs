@@ -32,7 +32,8 @@ const COPYING_TRIM_LEN_MIN: usize = 10_000;
 /// `Stream::trim` copies only if at least this many entries are removed for each one that remains.
 const REMOVED_PER_COPIED: usize = 32;
 
-/// `Stream::trim` copies only if the copy of each tree needs at most this much memory.
+/// `Stream::trim` copies only if the command's total memory, including the copies of both trees, stays within this
+/// size.
 const COPY_BYTES_MAX: usize = 16 << 20;
 
 /// A stream that a command has opened for reading or changing.
