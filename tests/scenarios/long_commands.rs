@@ -19,8 +19,8 @@ fn add_long_script(pipeline: &mut Pipeline, counter: &str) {
     pipeline.cmd("EVAL").arg(LONG_SCRIPT).arg(1).arg(counter);
 }
 
-/// Adds six writes of 4 MB each. A log entry is limited to 16 MiB, so the last writes go into
-/// another entry.
+/// Adds six commands that each create a value of 4 MB. The commands of one log entry have a memory
+/// budget of 16 MiB, so the store postpones the last of them to another entry.
 fn add_large_commands(pipeline: &mut Pipeline, large: &str) {
     for _ in 0..6 {
         pipeline.del(large).ignore().setrange(large, 4_000_000, "x").ignore();

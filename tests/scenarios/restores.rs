@@ -158,9 +158,9 @@ fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
     redis.set::<_, _, ()>("key", "v").unwrap();
     let lost_moment = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
 
-    // Wait until every node has archived a later write. After an interruption, a node resumes from
-    // its last archived entry. So a node that lagged behind would fill in the gap that this test
-    // wants to create.
+    // Wait until every node has archived a later write. After an error, a node starts a new archive
+    // file, which repeats its last archived entry and continues from there. So a node that lagged
+    // behind would fill in the gap that this test wants to create.
     redis.set::<_, _, ()>("key", "marker").unwrap();
     let archive =
         fs::read_dir(&backup_dir).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
@@ -294,8 +294,8 @@ impl<F: Fn(String)> Observer for OnProgress<F> {
 #[virtual_time::test]
 fn a_newest_file_that_was_cut_off_is_refused_and_a_torn_write_is_named() {
     let (mut nodes, backup_dir) = archiving_nodes();
-    // Wait until a restore needs the archive. Before that, the backup alone may contain all
-    // entries, and truncating the archive would lose nothing.
+    // Wait until the restorable time range reaches the present. Before that, the backup alone may
+    // contain all entries, and truncating the archive would lose nothing.
     wait_until_restorable(&backup_dir);
     (1..=3).for_each(|id| nodes.kill(id));
     let files = files_in(&archived(&backup_dir, 1));

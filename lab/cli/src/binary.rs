@@ -11,8 +11,9 @@ use super::student::files::current_crate;
 
 /// The test target of the suites. The library of a student's crate has the same name.
 const TARGET: &str = "labs";
-/// A second test target, which exists only in a checkout of Oarlock. It has the tests that need
-/// more than Raft, and [`TARGET`] forwards those tests to it.
+/// A second test target, which exists only in a checkout of Oarlock. It has the tests of the
+/// services (MapReduce, and the key-value and sharded stores), and [`TARGET`] forwards those tests
+/// to it.
 const SERVICES_TARGET: &str = "service_labs";
 /// A glob for `cargo test --test` that matches `labs` and `service_labs`. Unlike two explicit
 /// names, it also works in a checkout that has only `labs`.

@@ -138,10 +138,10 @@ fn is_taken_for_success(
         return false;
     }
 
-    // The reply counts as a success only if the clerk's next call has the same method and goes to
-    // the same server. If the method differs, the clerk may be asking its controller for another
-    // group. If the server differs, the clerk was refused, and this call may be a retry with a new
-    // id.
+    // If the clerk has made another call, the reply counts as a success only if that call has the
+    // same method and goes to the same server. If the method differs, the clerk may be asking its
+    // controller for another group. If the server differs, the clerk was refused, and the next call
+    // may be a retry with a new id.
     let waited_micros = failure.t.saturating_sub(events[returned].t);
     match next_of(call) {
         Some(next) => next.method == method && next.server == calls[call].server,

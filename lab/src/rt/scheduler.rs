@@ -15,10 +15,11 @@ const YIELD_ONE_IN: u64 = 4;
 const PAUSE_ONE_IN: u64 = 64;
 const PAUSE_MICROS_MAX: u64 = 1000;
 /// The scheduler stops injecting pauses once the threads have made this many runtime calls without
-/// any timer expiring. Pauses advance the clock, so they would otherwise hide a busy loop.
+/// any sleep or time-out expiring. The end of an injected pause does not count as one. Pauses
+/// advance the clock, so they would otherwise hide a busy loop.
 const STEPS_WITH_PAUSES: u64 = 1000;
-/// If the threads make this many runtime calls without any timer expiring, the run fails as a busy
-/// loop.
+/// If the threads make this many runtime calls without any sleep or time-out expiring, the run
+/// fails as a busy loop.
 const STEPS_MAX: u64 = 200_000;
 
 /// The number of turns that the *early fingerprint* covers. That fingerprint is a hash of a run's

@@ -45,8 +45,8 @@ impl State {
         self.overview.as_ref()?.replicas
     }
 
-    /// The number of groups that can own slots. If a number of replicas per group is configured, group 1 only stores
-    /// the slot map and is not counted.
+    /// The number of groups that can own slots. If a number of replicas per group is configured, group 1 stores only
+    /// the cluster-wide metadata, and is not counted.
     pub(super) fn groups_for_slots(&self) -> usize {
         let is_controller_alone = self.replicas().is_some();
         self.report.groups.len() - usize::from(is_controller_alone)

@@ -123,8 +123,8 @@ struct Running<'a> {
 impl Running<'_> {
     /// Waits for the command, and returns its exit code.
     ///
-    /// If the command exited by itself, without having been asked to stop, its descendants are left running. In all
-    /// other cases they are terminated.
+    /// If the command exited normally, without having been asked to stop, its descendants are left running. In all
+    /// other cases, including the command's death by a signal, they are terminated.
     fn supervise(mut self) -> anyhow::Result<u8> {
         let mut was_told_to_end = false;
         let result = loop {

@@ -67,8 +67,8 @@ fn run(runs_alone: bool, body: impl FnOnce() + Send) {
 pub fn run_in_executable(executable: &Path, runs_alone: bool) {
     let mut command = process::command_for(executable);
     if process::is_own_process() {
-        // Replace this process instead of spawning a child. `oarlock lab run` sets its resource
-        // limits on this process, and kills this process.
+        // Replace this process instead of spawning a child, because `oarlock lab run` applies its
+        // limits to this process, and kills it when it exceeds them.
         let error = command.exec();
         panic!("{} does not start: {error}", executable.display());
     }
