@@ -5,9 +5,9 @@
 //! time, so that their peaks do not add up. Threads get the permit in the order in which they ask. Waiting for it only
 //! delays work, and never changes a result.
 //!
-//! Each group may use its own share of the node's memory without the permit. A command's memory use is counted while it
-//! runs (see `budget.rs` in the keyspace crate), and the command waits for the permit once the count exceeds that
-//! share. A Lua script also waits for it once its heap exceeds half of the share.
+//! Without the permit, a command may use an eighth of its group's share of the node's memory. A command's memory use is
+//! counted while it runs (see `budget.rs` in the keyspace crate), and the command waits for the permit once the count
+//! exceeds that limit. A Lua script also waits for it once its heap exceeds half of that limit.
 //!
 //! A command's writes stay in memory until a snapshot contains them. If those writes exceed the group's share, the
 //! applier therefore *keeps* the permit after the command has ended, until that snapshot is written.
@@ -146,7 +146,7 @@ fn take() {
 
 struct Permit {
     state: Mutex<State>,
-    /// Notified when the holder changes or finishes its work, and when a transfer ends.
+    /// Notified when the holder finishes its work, whether or not it keeps the permit, and when a transfer ends.
     changed: Condvar,
 }
 

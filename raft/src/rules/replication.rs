@@ -172,11 +172,11 @@ impl Rules {
             Some(AppendOutcome::Conflict { .. }) => {
                 let next_index = next_index.unwrap_or(1);
                 follower.on_conflict(sent, next_index, now);
-                // The follower has rejected an entry that it had acknowledged. Either this reply is
-                // late, or the follower has lost entries. A learner may restart with an empty data
-                // directory, so its progress is reset. That is harmless even if the reply was only
-                // late, because a learner counts in no majority. A voter is not reset here: if it
-                // has lost its data, its storage id reveals that.
+                // If the conflict is at or below `match_index`, either this reply is late, or the
+                // follower has lost entries that it had acknowledged. A learner may restart with an
+                // empty data directory, so its progress is then reset. That is harmless even if the
+                // reply was only late, because a learner counts in no majority. A voter is not
+                // reset here: if it has lost its data, its storage id reveals that.
                 if is_learner && sent.prev.index <= follower.match_index {
                     follower.reset(next_index, now);
                 }

@@ -408,7 +408,8 @@ pub(crate) fn accept(
 /// Turns the result of reading an unencrypted hello into a refusal, for a listener that has a secret.
 ///
 /// The dialer has not authenticated, so it is told only that it needs a secret, whatever else is wrong with its hello.
-/// The exception is a client that has connected to an address for peers only, which is told so.
+/// Two refusals are kept: that of a hello with the wrong magic bytes, and that of a client which has connected to an
+/// address for peers only.
 fn refuse_without_secret(
     received: Result<(Hello, u16), HandshakeError>,
 ) -> Result<(Hello, u16), HandshakeError> {

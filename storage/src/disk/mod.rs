@@ -102,8 +102,8 @@ pub struct DiskOptions {
     /// directory the id 0.
     pub cluster_id: Option<u64>,
     /// The size of a log segment, in bytes. A batch that does not fit in this size gets a larger
-    /// segment. Opening a directory may copy the last segment, so this size also bounds the cost of
-    /// that copy.
+    /// segment. Opening a directory copies at most one segment, the last, so larger segments make
+    /// that slower.
     pub segment_bytes: u64,
     /// Whether snapshots and recovered segments are memory-mapped; otherwise they are read into
     /// memory. Turn it off where other programs may truncate files, as on network file systems.

@@ -88,10 +88,10 @@ impl GroupCommit {
     /// Records that a caller has appended `entries` entries. Returns whether to wake the log writer
     /// and to send the entries to the followers.
     ///
-    /// The result is true for the first caller of a batch, and for the last caller that is
-    /// expected. If the log writer has not taken the batch within the maximum wait, the result is
-    /// true for every caller, so that a slow disk at the leader does not keep entries from the
-    /// followers.
+    /// The result is true for the first caller of a batch, for the last caller that is expected,
+    /// and for a caller that fills the batch. If the log writer has not taken the batch within the
+    /// maximum wait, the result is true for every caller, so that a slow disk at the leader does
+    /// not keep entries from the followers.
     pub(crate) fn arrived(&mut self, entries: Index, now: Instant) -> bool {
         let was_full = self.is_batch_full();
         self.entries += entries;

@@ -59,7 +59,8 @@ pub(crate) struct Quarantine {
     pub(crate) must_record: bool,
     /// Whether this peer may campaign despite its quarantine, because it may be the only peer with
     /// all committed entries. The flag is set when the peer sees a candidate whose log is behind
-    /// its own, and cleared when it hears from a leader.
+    /// its own. It is cleared when the peer hears from a leader, or has been elected and begins to
+    /// transfer the leadership.
     pub(crate) has_needed_log: bool,
     /// The voters that have declined to succeed this peer, and until when they are not asked again.
     pub(crate) declined_until: BTreeMap<PeerId, Instant>,

@@ -111,7 +111,8 @@ pub(crate) fn dial(
         }
     };
 
-    // If all addresses fail, return the error for the first one, because that is the address which log lines name.
+    // If all addresses fail and none has denied the connection, return the error for the first one, because that is the
+    // address which log lines name.
     let mut failure = None;
     for name in iter::once(&options.address).chain(&options.other_addresses) {
         let addresses = match look_up(name, register) {

@@ -23,8 +23,9 @@ pub struct ServerOptions {
     pub handshake_timeout: Duration,
     /// The maximum number of connections. Each has up to two threads. Default: 1,024.
     pub connections_max: usize,
-    /// The maximum number of connections that have not completed the handshake. When another connection arrives, the
-    /// oldest of them is closed. Default: 64.
+    /// The maximum number of connections that are waiting to have their first handshake message accepted. When another
+    /// connection arrives, the oldest of them is closed. With a secret, the same limit applies separately to the
+    /// connections in the last step of the handshake. Default: 64.
     pub handshaking_max: usize,
     /// With more unsent bytes than this on a connection, further replies on it are dropped.
     /// Default: 64 MiB.
