@@ -472,7 +472,7 @@ impl KvMachine {
             let room = DiskRoom::new(free_bytes, own_bytes, snapshot_bytes);
             self.keyspace.tree.set_disk_room(if is_rewritten { DiskRoom::UNLIMITED } else { room });
         }
-        // The current snapshot is in the older format without blocks, so reuse none of its files. An older release
+        // If the current snapshot is in the older format without blocks, reuse none of its files. An older release
         // reads the feature level from the first section of a snapshot. That section must show the current level, so
         // that the older release's error can name the release that is required.
         if !self.keyspace.tree.begins_with_blocks() {

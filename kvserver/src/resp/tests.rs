@@ -308,8 +308,8 @@ fn a_node_with_a_stale_acl_rejects_a_removed_password_and_a_disabled_default_use
     let other_node = fixture.frozen_node();
     fixture.admin.ask("ACL SETUSER app >b <a; ACL SETUSER default off");
 
-    // The front end produces this error itself, without asking any group. So the error must not count as confirmation
-    // that the node's ACL is current.
+    // The front end produces this error itself, without asking any group. So the error must not count as proof that the
+    // store accepts the client's login.
     let mut new = node.connect();
     assert!(new.ask("SET k v EX").starts_with('-'));
     assert_eq!(node.connect().ask("GET k"), NOAUTH);

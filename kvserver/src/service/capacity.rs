@@ -34,8 +34,8 @@ pub const KV_CAPACITY: Method = Method::urgent("Kv.Capacity");
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 const IDLE_ROUND_INTERVAL: Duration = Duration::from_secs(5);
 
-/// If a majority has more free space than this, no disk limit is recorded. Clients cannot write this much between two
-/// polls of the members' capacities.
+/// If a majority has more free space than this, no first disk limit is recorded. Clients cannot write this much between
+/// two polls of the members' capacities. An existing limit is removed only above twice this much.
 const FAR_BYTES: u64 = 1 << 30;
 
 /// A new disk limit is logged only if it differs from the current one by more than the current one divided by this

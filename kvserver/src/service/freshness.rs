@@ -92,8 +92,8 @@ pub(super) struct FreshnessMonitor {
     /// The highest commit index that was sampled at least `LAG_MAX` ago. The replica is `Late` if it has not applied
     /// this index yet.
     due_index: Index,
-    /// For how long the replica has received no entries, because it has no contact with a leader, is stalled, or is in
-    /// quarantine. The replica's copy of the ACL may be out of date by this much time.
+    /// For how long the replica has been unable to receive entries, because it has no contact with a leader, is
+    /// stalled, or is in quarantine. The replica's copy of the ACL may be out of date by this much time.
     without_entries: Stopwatch,
     /// Like `without_entries`, but it does not run while a large message is arriving from the leader's node. This
     /// stopwatch decides when subscribers are disconnected. A slow link is no reason to disconnect them, because they

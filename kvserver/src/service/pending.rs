@@ -7,8 +7,7 @@
 //! | a request waits for | until |
 //! |---|---|
 //! | a known leader, and a connection to it | both exist. The sender checks every 30 ms, and at once when it learns of a new leader |
-//! | a request id, if it writes. A session's unfinished writes may span at most 1,024 sequence numbers | the oldest
-//! unfinished write is answered or abandoned. The sender checks every 30 ms |
+//! | a request id, if it writes. A session's unfinished writes may span at most 1,024 sequence numbers | the oldest unfinished write is answered or abandoned. The sender checks every 30 ms |
 //! | the reply to an attempt | the reply arrives, the call is lost, or the leader changes |
 //! | a retry, after an attempt was lost, had an unknown result, or was sent back (`NotLeader`, `Superseded`) | 30 ms have passed, or a new leader is known. There is no pause if the reply names a better route or a higher feature level, or if the session was evicted and is replaced |
 //! | the end of a `CLIENT PAUSE` at the node that serves this gateway | a retry is accepted. The deadline clock is stopped meanwhile |
@@ -72,8 +71,8 @@
 //! gateway's user has restricted permissions, that node replaces the change's request id, so every hedge would execute
 //! the change again. In that case the change is hedged only if the node is known to be cut off.
 //!
-//! Nothing is hedged during a large transfer, or while the leader reports that it is working. With a time-out below 2
-//! s, the probe interval and these delays shrink in proportion.
+//! Nothing is hedged during a large transfer, or while the leader reports that it is working. With a time-out below
+//! 2 s, the probe interval and these delays shrink in proportion.
 //!
 //! # Threads
 //!

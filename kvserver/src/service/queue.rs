@@ -48,7 +48,7 @@
 //! A group executes one request at a time, so a slow request blocks all its clients. A request may therefore run for
 //! long only while it holds a permit, the [slow-command slot](slots). A group holds one such slot at a time.
 //!
-//! Every command first runs as a *fast attempt* with a small work budget. If a Redis client's command exceeds that
+//! A command normally runs first as a *fast attempt* with a small work budget. If a Redis client's command exceeds that
 //! budget, it returns to its front end, which resends it in a batch that [asks for the slot](Batch::takes_turn). Other
 //! requests that may be slow, such as a clerk's, have no front end. For those, this queue makes the [fast
 //! attempt](Batch::trial), and then claims the slot itself.
@@ -281,8 +281,8 @@ impl RequestQueue {
             return Verdict::Wait(Wait::WriteInDoubt);
         }
 
-        // Only a front end's write, which is a batch, waits here for a slow command to end. A clerk's write is appended
-        // at once, because a clerk has its own deadline and keeps resending the write.
+        // Only a front end's write, which is a batch, waits here for a slow command to end. A clerk's write skips this
+        // wait, because a clerk has its own deadline and keeps resending the write.
         let scheduling = call.scheduling(level);
         let is_batched_write = !is_read && request.batch.is_some();
         if scheduling == Scheduling::AtOnce && is_batched_write && level >= Maintenance::LEVEL {

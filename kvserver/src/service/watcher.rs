@@ -150,9 +150,10 @@ impl Watcher<'_> {
         executor.evictor.evict_if_due();
     }
 
-    /// Updates the replica's [`Freshness`]. If this is group 1, and the replica has received no entries for a whole
-    /// request timeout, it also disconnects the node's subscribers. Group 1 holds the ACL and the list of groups.
-    /// Without its entries, the node cannot tell who may receive a message, or which group's change feed carries it.
+    /// Updates the replica's [`Freshness`]. If this is group 1, and the replica has been unable to receive entries for
+    /// a whole request timeout, it also disconnects the node's subscribers. Group 1 holds the ACL and the list of
+    /// groups. Without its entries, the node cannot tell who may receive a message, or which group's change feed
+    /// carries it.
     fn update_freshness(&mut self, now: Instant) {
         let freshness = self.freshness.evaluate(&self.node.replicated, now);
         let is_hidden =

@@ -44,7 +44,7 @@ fn all_kinds_of_entries_of_one_group_replay_as_released() {
 fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
     let store = replay(one_of_several(), 8, 6000);
 
-    // In a sharded store, these commands bypass the session table, so duplicates cannot occur.
+    // In a sharded store, these commands bypass the session table, so none is recognised as a duplicate.
     store.marks.assert_all_reached_except(&[Mark::Duplicate, Mark::Forgotten]);
     assert_eq!(store.digest(), 0x1281_40f9, "seed 8");
 }

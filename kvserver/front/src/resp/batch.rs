@@ -75,8 +75,8 @@ const GATHER_MAX: Duration = Duration::from_millis(1);
 const ENOUGH_CLIENTS: usize = 32;
 const ENOUGH_COMMANDS: usize = 512;
 
-/// The vectors of a new request are preallocated for at most this many waiting entries, because not
-/// all waiting commands may fit into the request.
+/// A new request's list of clients (`parts`) is preallocated for at most this many entries, because
+/// some of the waiting commands may not fit into the request.
 const RESERVED_COMMANDS_MAX: usize = 64;
 
 /// The number of metadata operations that the store may add to a request: the batch layout, the
@@ -226,8 +226,8 @@ impl Batches {
         }
     }
 
-    /// Like [`submit`](Self::submit), but only if enough commands are waiting to fill a request.
-    /// The event loop calls this while it is still reading sockets.
+    /// Like [`submit`](Self::submit), but only if enough commands are waiting (see
+    /// `Lane::has_enough`). The event loop calls this while it is still reading sockets.
     pub(super) fn submit_if_enough(&mut self, now: Instant) {
         if self.queues.iter().flat_map(|queue| queue.lanes.values()).any(Lane::has_enough) {
             self.submit(now);
@@ -323,7 +323,7 @@ impl CommandQueue {
 
     fn deadline_of(&self, group: Destination, lane: &Lane) -> Option<Instant> {
         // In a sharded cluster, the other groups' requests keep the nodes busy. So a second request
-        // is sent to the same group only if enough commands are waiting to fill it.
+        // is sent to the same group only if enough commands are waiting (see `Lane::has_enough`).
         let in_flight_target = if matches!(group, Destination::Group(_)) && !lane.has_enough() {
             1
         } else {

@@ -1,10 +1,10 @@
 //! One client's pipeline: the data commands that arrived together become one request to the store.
 //!
 //! The commands are executed and replied to in order, and each fails independently. If a request
-//! runs out of space or time, the store *postpones* its remaining commands: it returns them
-//! unexecuted. The pipeline sends them again, so the client does not notice those limits. Some of
-//! the commands may form transactions. A transaction has one reply, and fails or is postponed as a
-//! whole.
+//! runs out of space for results or of work budget, the store *postpones* its remaining commands:
+//! it returns them unexecuted. The pipeline sends them again, so the client does not notice those
+//! limits. Some of the commands may form transactions. A transaction has one reply, and fails or is
+//! postponed as a whole.
 //!
 //! At feature level 1, the store postpones nothing. So a request that writes takes only as many
 //! commands as are certain to fit, and a read-only request is sent again from the first result that

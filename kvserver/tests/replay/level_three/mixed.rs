@@ -146,8 +146,8 @@ fn all_kinds_of_entries_of_one_group_replay_as_released() {
 fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
     let store = replay(Level::THREE, one_of_several, 14);
 
-    // In a sharded store, these commands bypass the session table, so duplicates cannot occur. The rarest cases are
-    // covered by the unsharded log.
+    // In a sharded store, these commands bypass the session table, so none is recognised as a duplicate. The rarest
+    // cases are covered by the unsharded log.
     store.marks.assert_all_reached_except(&[
         Mark::UnknownBeforeRaise,
         Mark::SnapshotWithGarbage,

@@ -304,8 +304,9 @@ impl Checks<'_> {
     }
 }
 
-/// The queries that must be sent to the other nodes before `command` is executed, as for `CLIENT
-/// LIST`. A command with invalid arguments has no query, and gets its error when it is executed.
+/// The queries that must be sent to the other nodes before `command` is executed, as for
+/// `CLIENT LIST`. A command with invalid arguments has no query, and gets its error when it is
+/// executed.
 pub(super) fn questions_for_nodes(
     front: &FrontEnd,
     state: &ClientState,

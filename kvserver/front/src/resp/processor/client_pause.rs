@@ -13,8 +13,9 @@ use crate::resp::server_state::FrontEnd;
 /// A shebang line with all flags is far shorter.
 const SHEBANG_BYTES_MAX: usize = 256;
 
-/// If `CLIENT PAUSE` blocks the command, returns when the pause ends. Logging in and `CLIENT
-/// UNPAUSE` are exempt, so that an operator can always end the pause.
+/// If `CLIENT PAUSE` blocks the command, returns when the pause ends. Logging in and
+/// `CLIENT UNPAUSE` are exempt, so that an operator can always end the pause. Clients of the
+/// Sentinel port are exempt too.
 pub(super) fn holds_until(
     front: &FrontEnd,
     state: &ClientState,

@@ -100,8 +100,9 @@ impl Failover {
             && (may_follow_sentinel || self.exits_at_errors)
     }
 
-    /// Records that the client gets `error` as its reply. If it may be a Sentinel client, it is
-    /// disconnected afterwards, so that it asks the Sentinels for the master again. This is needed
+    /// Records that the client gets `error` as its reply. If the error says that there is no
+    /// leader, a possible Sentinel client is disconnected afterwards, provided that it can safely
+    /// repeat its commands. That way it asks the Sentinels for the master again. This is needed
     /// because it may have reconnected, without asking, to a node that is no longer the master.
     pub(super) fn on_error_reply(
         &mut self,
@@ -169,8 +170,9 @@ pub(super) fn jobs_withheld_until(front: &FrontEnd, now: Instant) -> Option<Inst
     Some(front.master.ousted_at()? + JOBS_WITHHELD).filter(|until| now < *until)
 }
 
-/// Until when the client's next write is delayed, because this node was just replaced as the
-/// Sentinel master. This applies only to clients that resend unanswered commands at a switch.
+/// Until when the first write of a burst (see `Burst::on_command`) is delayed, because this node
+/// was just replaced as the Sentinel master. This applies only to clients that resend unanswered
+/// commands at a switch.
 pub(super) fn writes_withheld_until(front: &FrontEnd, state: &ClientState) -> Option<Instant> {
     let ousted_at = state.resends_at_switch.then(|| front.master.ousted_at())??;
     Some(ousted_at + WRITES_WITHHELD).filter(|until| Instant::now() < *until)

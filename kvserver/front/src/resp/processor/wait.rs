@@ -35,9 +35,9 @@
 //! repeats a failed attempt every 100 ms, even past its own time-out, and repeats a failed read of the ACL.
 //!
 //! The remaining reasons apply to other commands, and delay a write that is pipelined behind one of
-//! them: `Fence` before a tracked read (250 ms) or before `PING`, `INFO` or `CLIENT TRACKING` (1
-//! s), `CatchUp`, `ClusterQuery`, `Naming`, `Kills` and `BackgroundReply`. `BackgroundReply` also
-//! covers the commands that a gateway forwards to a node, such as `ACL LIST`. `Kills` also
+//! them: `Fence` before a tracked read (250 ms) or before `PING`, `INFO` or `CLIENT TRACKING`
+//! (1 s), `CatchUp`, `ClusterQuery`, `Naming`, `Kills` and `BackgroundReply`. `BackgroundReply`
+//! also covers the commands that a gateway forwards to a node, such as `ACL LIST`. `Kills` also
 //! withholds earlier replies that have not been sent. A disconnection during `BackgroundReply`
 //! closes the connection, which drops the commands behind it. A disconnection during `CatchUp`
 //! closes the connection only if the current attempt fails or takes more than 2.5 s. If the attempt

@@ -74,8 +74,8 @@ const WINDOW_BYTES_MIN: usize = 48 << 10;
 /// A drain ends after this time at the latest.
 const DRAIN_TIME: Duration = Duration::from_millis(500);
 
-/// A drain ends once it has read this many additional bytes. By default, Linux buffers at most 4
-/// MiB of a socket's unsent data, so a client that delivers more than that must still be sending.
+/// A drain ends once it has read this many additional bytes. By default, Linux buffers at most
+/// 4 MiB of a socket's unsent data, so a client that delivers more than that must still be sending.
 const DRAINED_BYTES_MAX: usize = 5 << 20;
 
 impl Driver {
