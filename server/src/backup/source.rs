@@ -198,8 +198,8 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Asks a node to pin the state of `group`, and waits until that node has committed every acknowledged write. The
-    /// nodes in `failed`, from which an earlier copy has failed, are tried last.
+    /// Has a node pin the state of `group`, as soon as that node has committed every acknowledged write. The nodes
+    /// in `failed`, from which an earlier copy has failed, are tried last.
     ///
     /// If `backup` is `Some`, the group is one of several that this backup pins at the same time. If the node is
     /// serving another backup, the call then fails with [`Error::Busy`] instead of waiting. Waiting could deadlock,

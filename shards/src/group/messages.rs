@@ -161,8 +161,8 @@ pub enum Release {
     No,
     /// The old group releases the slots if this page holds everything that the new group lacks.
     IfComplete,
-    /// The old group stops serving the slots even if more pages remain to be sent. It only waits until it has deleted
-    /// all of its expired keys.
+    /// The old group stops serving the slots even if more pages remain to be sent. From feature level 3 on, it first
+    /// waits until it has deleted all of its expired keys.
     Now,
 }
 

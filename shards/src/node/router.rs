@@ -5,7 +5,7 @@
 //! on the same slot keep their order, and a transaction becomes a single log entry.
 //!
 //! If a group replies that it does not own a slot, the operation is sent again in the next round. The router never
-//! resends an operation that may have been executed, so each operation takes effect once.
+//! resends a write to a slot if that write may have been executed, so each write takes effect once.
 //!
 //! A request may be a *batch* of commands from independent clients. A group may *postpone* an operation of a batch,
 //! which means that it returns the operation unexecuted. To keep each client's order, the router then also postpones

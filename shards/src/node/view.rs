@@ -180,8 +180,9 @@ pub(super) struct SharedView {
     lacks_first_leader: AtomicBool,
     /// The departures that no thread has handled yet.
     ///
-    /// A *departure* is the removal of a group. Departures are queued because comparing two views could miss one: a
-    /// node that is catching up may apply both the creation and the removal of a group between two polls of the view.
+    /// A *departure* is the removal of a group that had finished its bootstrap. Departures are queued because comparing
+    /// two views could miss one: a node that is catching up may apply both the creation and the removal of a group
+    /// between two polls of the view.
     departures: Mutex<Vec<Departure>>,
     /// Wake-up channels of the threads that react to the controller's state.
     watchers: Vec<Sender<()>>,

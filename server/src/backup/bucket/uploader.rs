@@ -6,8 +6,8 @@
 //! because one node cannot reach the bucket.
 //!
 //! Writes are uploaded within a second. An idle group logs only heartbeat entries, called *ticks*, and those are held
-//! back much longer to save requests. The exception is the ticks that directly follow a write. They are uploaded at
-//! once, because they allow a restore to a time just after that write.
+//! back much longer to save requests. The exception is the ticks that directly follow a write. The leader uploads
+//! them in its next round, because they allow a restore to a time just after that write.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;

@@ -180,9 +180,10 @@ impl<'a> Groups<'a> {
 
     /// Fails if the log of a group that may have keys ends too early.
     ///
-    /// A log counts as too short if it ends well before the logs of the other groups. But the groups are read one after
+    /// With a time or an index as the target, each log must reach that target. With `Until::Latest`, a log must not end
+    /// before the newest scheduled backup, or well before the other groups' logs. But the groups are read one after
     /// another, so in a running cluster a log that was read early merely looks short. Such a log is accepted if it has
-    /// grown since.
+    /// grown enough since.
     fn check_ends(
         &self,
         sources: &Sources,

@@ -45,8 +45,8 @@ pub(super) fn have_ended(
     let is_silent = member.is_none_or(|member| member.status.is_none());
     if is_silent {
         // The node does not respond to its peers. Treat its process as dead only if connections are refused at all of
-        // its addresses. A single refusal may come from a firewall, or from a load balancer that bypasses a frozen
-        // node.
+        // its addresses. A single refusal may come from a firewall. Meanwhile, a load balancer at another address may
+        // accept connections and pass them to other nodes, although this node is only frozen.
         addrs.iter().all(|addr| refuses(addr))
     } else {
         addrs.iter().any(|addr| confirms(connector, addr, node, names))

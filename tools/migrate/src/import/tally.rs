@@ -4,7 +4,8 @@
 //!
 //! The count is stored before the writes are sent, so it is never too low after the process is killed. The file is
 //! never synced, so the count may be too low after a power failure. The next run then mistakes some of its own writes
-//! for those of other clients. That is safe, because it only causes additional checks.
+//! for those of other clients. That is the safe direction: the import then compares all keys, and refuses to resume if
+//! any of them differ from the source.
 
 use std::fs::File;
 use std::io;

@@ -4,9 +4,9 @@
 //! The import acknowledges the bytes that it has received. It replies to `REPLCONF GETACK` immediately, so that it does
 //! not delay `WAIT` at the source.
 //!
-//! However, it never acknowledges an offset at which a command ends, and adds one byte if necessary. Redis's `FAILOVER`
-//! promotes a replica whose offset equals the master's, and it must not choose the import, which accepts no
-//! connections.
+//! However, it never acknowledges an offset at which a command ends. To ensure that, it usually reports one byte more
+//! than it has received (see `off_the_commands`). Redis's `FAILOVER` promotes a replica whose offset equals the
+//! master's, and it must not choose the import, which accepts no connections.
 
 use std::cell::Cell;
 use std::fs::File;
