@@ -195,7 +195,9 @@ mod tests {
         assert_eq!(frame_len(&[0xFF; 3]), Ok(None));
         assert_eq!(
             frame_len(&[0xFF; 4]),
-            Err(FrameError("a frame of 4294967295 bytes, but one has 9 to 2146435337".to_owned()))
+            Err(FrameError(
+                "a frame of 4294967295 bytes, but the valid lengths are 9 to 2146435337".to_owned()
+            ))
         );
         let one_too_many = u32::try_from(BODY_LEN_MAX + 1).unwrap();
         assert!(frame_len(&one_too_many.to_le_bytes()).is_err());
