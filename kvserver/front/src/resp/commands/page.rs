@@ -19,8 +19,9 @@ fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
 
 fn page() -> String {
     let mut page = format!(
-        "# All commands\n\n[Keys, queues and settings](../use/commands.md) says where these differ from Redis's. The page is generated \
-         from the program: `{RECORD}` writes it.\n\n| group | commands |\n|---|---|\n"
+        "# All commands\n\n[Keys, queues and settings](../use/commands.md) describes how these commands differ from \
+         their Redis counterparts. This page is generated from the command table. \
+         To update it, run `{RECORD}`.\n\n| group | commands |\n|---|---|\n"
     );
     let mut groups = Group::ALL.to_vec();
     groups.sort_by_key(|group| group.name());
@@ -33,7 +34,7 @@ fn page() -> String {
         writeln!(page, "| {} | {} |", group.name(), listed(names)).unwrap();
     }
 
-    page += "\n## What Redis 7.4 has besides\n\n| commands | in Oarlock |\n|---|---|\n";
+    page += "\n## Redis 7.4 commands that Oarlock does not support\n\n| commands | reason or alternative |\n|---|---|\n";
     for Missing { names, reason } in MISSING {
         writeln!(page, "| {} | {reason} |", listed(names.split_whitespace())).unwrap();
     }
