@@ -29,11 +29,11 @@ use crate::operation::{
 };
 use crate::size_limits::SizeLimits;
 
-/// The script steps allowed in a fast attempt (`Allowance::Trial`), which take about 5 ms.
-const TRIAL_STEPS: u64 = 250_000;
+/// The script steps allowed in a fast attempt (`Allowance::FastAttempt`), which take about 5 ms.
+const FAST_ATTEMPT_STEPS: u64 = 250_000;
 
 /// The work that the commands of a fast attempt may do. It is enough to read or change a value of `VALUE_BYTES_MAX`.
-const TRIAL_WORK: Cost = Cost { steps: 500_000, bytes: 16 << 20 };
+const FAST_ATTEMPT_WORK: Cost = Cost { steps: 500_000, bytes: 16 << 20 };
 
 /// The work that each remaining command or transaction of a batch may do, once the batch as a whole has reached
 /// `BATCH_STEPS`, `BATCH_WORK_BYTES` or `BATCH_ANSWER_BYTES`.
@@ -44,7 +44,7 @@ const MINIMAL_ANSWER_BYTES: usize = 4096;
 
 /// The limit on the steps of a whole batch, which take about 50 ms. Once a batch has reached it, its remaining commands
 /// get only `Allowance::Minimal`.
-const BATCH_STEPS: u64 = 10 * TRIAL_STEPS;
+const BATCH_STEPS: u64 = 10 * FAST_ATTEMPT_STEPS;
 
 /// The batch limit on the memory that commands use.
 const BATCH_WORK_BYTES: usize = 16 << 20;
@@ -84,7 +84,7 @@ pub(crate) enum Allowance {
     /// applies to an operation that cannot be postponed.
     Full,
     /// The fast attempt of a unit in an ordinary batch: a few milliseconds, which is enough for nearly all commands.
-    Trial,
+    FastAttempt,
     /// For a unit in a batch that has reached its limits: enough for a command on small values, but not for a script.
     Minimal,
 }
@@ -178,7 +178,7 @@ impl Budget {
                 (limits.reply_bytes, Cost { bytes, ..rules.work_max })
             }
             Allowance::Shared | Allowance::Full => (ANSWER_BYTES_MAX, rules.work_max),
-            Allowance::Trial => (ANSWER_BYTES_MAX, TRIAL_WORK),
+            Allowance::FastAttempt => (ANSWER_BYTES_MAX, FAST_ATTEMPT_WORK),
             Allowance::Minimal => (MINIMAL_ANSWER_BYTES, MINIMAL_WORK),
         };
         Self {
@@ -214,7 +214,7 @@ impl Budget {
         let (total, least) = match self.allowance {
             Allowance::Shared => (SHARED_SCRIPTS * steps_max, SHARED_STEPS_MIN),
             Allowance::Full => (steps_max, 0),
-            Allowance::Trial => (TRIAL_STEPS, 0),
+            Allowance::FastAttempt => (FAST_ATTEMPT_STEPS, 0),
             Allowance::Minimal => (0, 0),
         };
         let credit = self.credit().steps as u64;
@@ -338,7 +338,10 @@ impl Budget {
     pub(crate) fn charge_reply(&self, len: usize) -> Result<(), OpError> {
         // For each value in the replies to an ordinary batch, the front end reserves only `VALUE_BYTES_MAX` of memory.
         // A larger value must therefore fail the fast attempt, so that the command is sent again as a slow command.
-        if len > VALUE_BYTES_MAX && self.allowance == Allowance::Trial && self.rules.gives_credit {
+        if len > VALUE_BYTES_MAX
+            && self.allowance == Allowance::FastAttempt
+            && self.rules.gives_credit
+        {
             return Err(OpError::AnswerTooLarge);
         }
         self.charge_answer(len)?;

@@ -67,14 +67,14 @@ pub mod session {
 /// What `oarlock-shards` needs to make a server one of several groups.
 #[doc(hidden)]
 pub mod sharding {
+    pub use crate::machine::log_hook::LogHook;
     pub use crate::machine::sharded::{CommandCheck, CommandOps, ShardState};
-    pub use crate::machine::tap::LogTap;
     pub use crate::service::feed_poll::KV_NEWS;
     pub use crate::service::group::gateways::Counted;
     pub use crate::service::group::{ClientContext, GroupClient, LocalMember};
-    pub use crate::service::leader_cache::{LeaderHint, Soundness};
+    pub use crate::service::leader_cache::{LeaderHint, ReplicaHealth};
     #[doc(hidden)]
-    pub use crate::service::leader_cache::{LeaderHint as Sighting, Soundness as Standing};
+    pub use crate::service::leader_cache::{LeaderHint as Sighting, ReplicaHealth as Standing};
     pub use crate::service::logged::{LoggedRequest, RequestReader};
     #[doc(hidden)]
     pub use crate::service::maintenance::Maintenance as Upkeep;

@@ -18,8 +18,8 @@ use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use crate::machine::KvMachine;
+use crate::machine::log_hook::LogHook;
 use crate::machine::sharded::{CommandOps, ShardState};
-use crate::machine::tap::LogTap;
 use crate::service::capacity::{Capacity, CapacitySection, CapacityTracker, Host};
 use crate::service::client::LocalClient;
 use crate::service::evictor::Evictor;
@@ -118,7 +118,7 @@ pub struct KvExtras {
     pub group_number: u64,
     /// Gets the entries that the node applies.
     #[doc(hidden)]
-    pub log_tap: Option<Arc<dyn LogTap>>,
+    pub log_hook: Option<Arc<dyn LogHook>>,
     /// The reason why this node must not bootstrap a new cluster, and how to fix that. The node's status and its errors
     /// show this text while the node waits to join a cluster.
     #[doc(hidden)]
@@ -213,7 +213,8 @@ impl KvServer {
         }
 
         let first = extras.first_group.as_ref().map(|first| &first.inner.node);
-        let journal = machine.begin_journal(first.map(|first| Arc::clone(&first.listeners)));
+        let change_feed =
+            machine.begin_change_feed(first.map(|first| Arc::clone(&first.listeners)));
         let listeners = machine.listeners();
         let gauges = machine.gauges();
         let command_check = machine.command_check();
@@ -226,7 +227,7 @@ impl KvServer {
         let host = first
             .map_or_else(|| Host::new(extras.capacity), |it| Arc::clone(&it.limits.capacity.host));
         let capacity = CapacityTracker::new(host, Arc::clone(&machine.published_maintenance));
-        machine.tap = extras.log_tap.map(|tap| (tap, extras.group_number + 1));
+        machine.log_hook = extras.log_hook.map(|log_hook| (log_hook, extras.group_number + 1));
         let timekeeper = Timekeeper::new(&mut machine, first.is_none());
 
         let replicated_options = ReplicatedOptions {
@@ -266,7 +267,7 @@ impl KvServer {
             workload,
             reporter,
             listeners,
-            journal,
+            change_feed,
             is_first_group: first.is_none(),
             freshness: SharedFreshness::default(),
             pauses: first.map(|first| Arc::clone(&first.pauses)).unwrap_or_default(),
@@ -435,7 +436,7 @@ impl Inner {
         self.node.replicated.raft().kill();
         self.client.close();
         self.service.waits.close();
-        self.node.journal.close();
+        self.node.change_feed.close();
         self.threads.lock().drain(..).for_each(Thread::finish_or_raise);
     }
 }

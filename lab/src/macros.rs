@@ -100,7 +100,12 @@ macro_rules! stored_shard_tests {
             test: $crate::run::Test<$crate::scenes::ShardTheatre<$crate::simulated::StoredShards>>,
         ) {
             test.run_in_virtual_time(
-                $crate::scenes::ShardTheatre::of_stored::<$store, $controller, $server, $clerk>,
+                $crate::scenes::ShardTheatre::with_stored_shards::<
+                    $store,
+                    $controller,
+                    $server,
+                    $clerk,
+                >,
             );
         }
         $crate::suite! { run_stored_shard_scene, stored_shard_scenes in scenes:

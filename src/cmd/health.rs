@@ -167,7 +167,7 @@ fn sentences(health: &Health) -> String {
     for finding in &health.findings {
         // Writing to a string cannot fail.
         _ = write!(text, "\n{}: {}\n", name_of(finding.severity), finding.sentence);
-        _ = writeln!(text, "  {}", finding.cure);
+        _ = writeln!(text, "  {}", finding.fix);
         if let Some(command) = &finding.command {
             _ = writeln!(text, "    {command}");
         }

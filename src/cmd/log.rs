@@ -177,8 +177,8 @@ fn repair(dir: &Path, as_node: u64) -> anyhow::Result<()> {
     // Only group 1 can be repaired. A repair writes a new node id, and a node refuses to start if the folder of one of
     // its other groups has a different id. For damage in such a group, tell the operator what to do instead.
     let node_dir = node_dir_around(dir);
-    let is_first_sound = || inspect::verify(dir).is_ok_and(|report| report.refusal.is_none());
-    if node_dir.is_some() || (!group_dirs(dir).is_empty() && is_first_sound()) {
+    let is_first_intact = || inspect::verify(dir).is_ok_and(|report| report.refusal.is_none());
+    if node_dir.is_some() || (!group_dirs(dir).is_empty() && is_first_intact()) {
         refuse_damaged_replicas(node_dir.as_deref().unwrap_or(dir))?;
     }
 

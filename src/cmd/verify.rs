@@ -77,7 +77,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
         write(report.text().as_bytes())?;
     }
     Ok(match report.result {
-        Conclusion::Sound => 0,
+        Conclusion::Healthy => 0,
         Conclusion::Damaged => DAMAGE_FOUND,
         Conclusion::Incomplete => NOT_ALL_VERIFIED,
     })
@@ -164,7 +164,8 @@ struct Report {
 enum Conclusion {
     Damaged,
     Incomplete,
-    Sound,
+    #[serde(rename = "sound")]
+    Healthy,
 }
 
 #[derive(Serialize)]
@@ -231,7 +232,7 @@ impl Report {
         }
 
         notes.push(String::from(match self.result {
-            Conclusion::Sound => "All replicas agree, and no file is damaged.",
+            Conclusion::Healthy => "All replicas agree, and no file is damaged.",
             Conclusion::Damaged => "Not every copy is sound. `oarlock health` says what to do.",
             Conclusion::Incomplete => "No damage was found, but not all replicas were compared.",
         }));
@@ -251,7 +252,7 @@ impl GroupReport {
             _ if !replica.damaged_files.is_empty() => Conclusion::Damaged,
             ReplicaVerdict::Diverged | ReplicaVerdict::Disputed => Conclusion::Damaged,
             ReplicaVerdict::Unverified => Conclusion::Incomplete,
-            ReplicaVerdict::Agrees => Conclusion::Sound,
+            ReplicaVerdict::Agrees => Conclusion::Healthy,
         };
         self.replicas.iter().map(of_replica).min().unwrap_or(Conclusion::Incomplete)
     }

@@ -149,8 +149,9 @@ fn a_subscriber_gets_the_last_messages_of_a_removed_group_or_is_disconnected() {
     run_at(&nodes, 1, "group move 1-16383 1");
     run_at(&nodes, 1, "group move 0 2");
     let roles = Roles::wait_for(&nodes);
-    let [mut cut_off, mut sound] = [roles.follower, roles.second_leader].map(|id| nodes.redis(id));
-    let mut subscribers = [cut_off.as_pubsub(), sound.as_pubsub()];
+    let [mut cut_off, mut healthy] =
+        [roles.follower, roles.second_leader].map(|id| nodes.redis(id));
+    let mut subscribers = [cut_off.as_pubsub(), healthy.as_pubsub()];
     for subscriber in &mut subscribers {
         subscriber.subscribe("news").unwrap();
         subscriber.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -161,14 +162,14 @@ fn a_subscriber_gets_the_last_messages_of_a_removed_group_or_is_disconnected() {
     execute(&mut publisher, "PUBLISH news last");
     run_at(&nodes, roles.first_leader, "group remove 2");
 
-    let [cut_off, sound] = &mut subscribers;
+    let [cut_off, healthy] = &mut subscribers;
     match cut_off.get_message() {
         Ok(message) => assert_eq!(message.get_payload_bytes(), b"last"),
         Err(error) => assert!(error.is_connection_dropped(), "{error}"),
     }
     execute(&mut publisher, "PUBLISH news next");
     for expected in ["last", "next"] {
-        assert_eq!(sound.get_message().unwrap().get_payload_bytes(), expected.as_bytes());
+        assert_eq!(healthy.get_message().unwrap().get_payload_bytes(), expected.as_bytes());
     }
 }
 

@@ -32,23 +32,23 @@ fn set_mode(path: &Path, mode: u32) {
 
 /// Lists `path` and everything below it. Each item has the path, its Unix group, and its permission
 /// bits for the group and for other users.
-fn rights_in(path: &Path) -> Vec<(PathBuf, u32, u32)> {
+fn permissions_in(path: &Path) -> Vec<(PathBuf, u32, u32)> {
     let Ok(metadata) = path.symlink_metadata() else { return Vec::new() };
     let below = fs::read_dir(path).into_iter().flatten().flatten();
-    let mut rights: Vec<_> = below.flat_map(|entry| rights_in(&entry.path())).collect();
-    rights.push((path.to_owned(), metadata.gid(), metadata.mode() & 0o77));
-    rights
+    let mut permissions: Vec<_> = below.flat_map(|entry| permissions_in(&entry.path())).collect();
+    permissions.push((path.to_owned(), metadata.gid(), metadata.mode() & 0o77));
+    permissions
 }
 
 /// Whether `group` may read `path` and everything below it, and no additional permission is granted.
 fn is_read_by(group: u32, path: &Path) -> bool {
-    rights_in(path).iter().all(|(path, found, rights)| {
-        *found == group && *rights == if path.is_dir() { 0o50 } else { 0o40 }
+    permissions_in(path).iter().all(|(path, found, permissions)| {
+        *found == group && *permissions == if path.is_dir() { 0o50 } else { 0o40 }
     })
 }
 
 fn is_private(path: &Path) -> bool {
-    rights_in(path).iter().all(|(_, _, rights)| *rights == 0)
+    permissions_in(path).iter().all(|(_, _, permissions)| *permissions == 0)
 }
 
 fn has_file(folder: &Path) -> bool {
@@ -135,7 +135,7 @@ fn the_group_of_the_directory_reads_scheduled_backups_and_the_archive_but_not_th
         let mut site = Site::new(mode);
         site.start(&program(), &["--backup-every", "1s"]);
         for path in site.stop_after(2) {
-            assert!(is_read_by(site.group(), &path), "{mode:o}: {:?}", rights_in(&path));
+            assert!(is_read_by(site.group(), &path), "{mode:o}: {:?}", permissions_in(&path));
         }
         assert!(is_private(&site.dir.path().join("node")));
     }
@@ -146,7 +146,7 @@ fn private_backups_open_to_the_group_once_the_directory_does() {
     let mut site = Site::new(0o715);
     site.start(&program(), &["--backup-every", "1s"]);
     let old = site.stop_after(1);
-    assert!(old.iter().all(|path| is_private(path)), "{:?}", rights_in(&site.backup_dir()));
+    assert!(old.iter().all(|path| is_private(path)), "{:?}", permissions_in(&site.backup_dir()));
 
     // The node must not change the permissions of an operator's own file or of the target of a link.
     let foreign = site.backup_dir().join("notes");
@@ -202,7 +202,7 @@ fn a_backup_by_hand_opens_to_the_group_only_if_the_directory_and_the_umask_allow
 
         let is_right =
             if is_read { is_read_by(site.group(), &backup) } else { is_private(&backup) };
-        assert!(is_right, "{:?}", rights_in(&dir));
+        assert!(is_right, "{:?}", permissions_in(&dir));
     }
 }
 
@@ -215,7 +215,7 @@ mod as_root {
         let mut site = Site::for_other_user(0o750);
         site.start(&program(), &["--backup-every", "1s"]);
         for path in site.stop_after(2) {
-            assert!(is_read_by(JOB_GROUP, &path), "{:?}", rights_in(&path));
+            assert!(is_read_by(JOB_GROUP, &path), "{:?}", permissions_in(&path));
         }
     }
 
@@ -225,7 +225,7 @@ mod as_root {
         let mut site = Site::for_other_user(0o2750);
         site.start_as_other_user(&["--backup-every", "1s"]);
         for path in site.stop_after(2) {
-            assert!(is_read_by(JOB_GROUP, &path), "{:?}", rights_in(&path));
+            assert!(is_read_by(JOB_GROUP, &path), "{:?}", permissions_in(&path));
         }
     }
 
@@ -236,7 +236,7 @@ mod as_root {
         site.start_as_other_user(&["--backup-every", "1s"]);
         site.node.as_ref().unwrap().log().wait_for("Add this user to that group");
         for path in site.stop_after(2) {
-            assert!(is_private(&path), "{:?}", rights_in(&path));
+            assert!(is_private(&path), "{:?}", permissions_in(&path));
         }
     }
 
@@ -254,9 +254,9 @@ mod as_root {
         let new = wait_for("a new backup", || site.contents().into_iter().find(is_new_backup));
         site.stop_after(0);
 
-        assert!(is_read_by(JOB_GROUP + 1, &new), "{:?}", rights_in(&new));
+        assert!(is_read_by(JOB_GROUP + 1, &new), "{:?}", permissions_in(&new));
         for path in old.iter().filter(|path| path.to_str().unwrap().contains("scheduled-")) {
-            assert!(path.exists() && is_read_by(JOB_GROUP, path), "{:?}", rights_in(path));
+            assert!(path.exists() && is_read_by(JOB_GROUP, path), "{:?}", permissions_in(path));
         }
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! 1. Each *unit*, which is one command or one transaction, has its own budget, whose size is its [`Allowance`]. The
 //!    budget is counted in steps and bytes, never in time, so all replicas reach the same decision. A unit first gets a
-//!    *fast attempt* (a *trial* in the code), with a budget of about 5 ms.
+//!    *fast attempt*, with a budget of about 5 ms.
 //! 2. A unit that exceeds its budget is rolled back. That is an error for the client only if the unit had the full
 //!    allowance. Otherwise the unit is *postponed*, together with the client's later commands, and the front end sends
 //!    them again in a batch that asks for the leader's slow-command slot (it [takes a turn](Batch::takes_turn)). Units
@@ -174,7 +174,7 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
         let error = Answer::Error(exceeded_limit(self.answers.last()));
         self.answers.truncate(first);
         match allowance {
-            Allowance::Trial => Err(OpError::NeedsTurn),
+            Allowance::FastAttempt => Err(OpError::NeedsTurn),
             Allowance::Minimal => Err(OpError::Deferred),
             Allowance::Full | Allowance::Shared => {
                 self.answers.extend(repeat_n(error, unit.len()));
@@ -188,7 +188,7 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
             [op] if !op.can_be_postponed() => Allowance::Full,
             _ if self.context.data.is_brief || self.spent.ends_batch() => Allowance::Minimal,
             _ if self.takes_turn => Allowance::Full,
-            _ => Allowance::Trial,
+            _ => Allowance::FastAttempt,
         }
     }
 }

@@ -18,12 +18,12 @@ mod back_pressure;
 mod frozen;
 mod gauges;
 mod kept_answers;
+pub(crate) mod log_hook;
 mod long_answers;
 mod maintenance;
 mod reclaim;
 pub(crate) mod sharded;
 mod snapshot;
-pub(crate) mod tap;
 mod version_4;
 mod view;
 
@@ -63,9 +63,9 @@ use self::reclaim::{Reclaim, Reclaimer};
 use crate::service::maintenance::Maintenance;
 use crate::service::messages::{AnyLength, REQUEST_BYTES_MAX, Request};
 use crate::service::request::{Action, ServiceRequest, Work};
+use log_hook::LogHook;
 use long_answers::LongAnswers;
 use snapshot::Head;
-use tap::LogTap;
 use view::KvView;
 
 /// Up to this state size, the applier thread writes snapshots itself. That is faster than handing such a small state to
@@ -123,7 +123,7 @@ pub struct KvMachine {
     timing_observer: Option<TimingObserver>,
     audience: Audience,
     /// The log hook for archiving, and this group's number.
-    pub(crate) tap: Option<(Arc<dyn LogTap>, u64)>,
+    pub(crate) log_hook: Option<(Arc<dyn LogHook>, u64)>,
 }
 
 impl Default for KvMachine {
@@ -155,7 +155,7 @@ impl KvMachine {
             published_maintenance: Arc::default(),
             timing_observer: None,
             audience: Audience::default(),
-            tap: None,
+            log_hook: None,
         }
     }
 
@@ -199,12 +199,13 @@ impl KvMachine {
     /// on.
     ///
     /// All Raft groups of a node share one set of listeners (blocked clients, subscribers and tracking clients). Group
-    /// 1, which every node has, owns that set and passes `None`. Every other group passes the set as `of_first_group`.
-    pub(crate) fn begin_journal(
+    /// 1, which every node has, owns that set and passes `None`. Every other group passes the set as
+    /// `first_group_listeners`.
+    pub(crate) fn begin_change_feed(
         &mut self,
-        of_first_group: Option<Arc<Listeners>>,
+        first_group_listeners: Option<Arc<Listeners>>,
     ) -> Arc<ChangeFeed> {
-        if let Some(listeners) = of_first_group {
+        if let Some(listeners) = first_group_listeners {
             self.audience.listeners = listeners;
             self.audience.is_additional_group = true;
         }
@@ -616,8 +617,8 @@ impl StateMachine for KvMachine {
     }
 
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
-        if let Some((tap, _)) = &self.tap {
-            tap.hurry();
+        if let Some((log_hook, _)) = &self.log_hook {
+            log_hook.hurry();
         }
 
         // If an earlier frozen state is still unpublished, writing it has failed, so forget it.
@@ -652,13 +653,13 @@ impl StateMachine for KvMachine {
     }
 
     fn observe_applied_entries(&self, entries: &[Entry]) {
-        if let Some((tap, group)) = &self.tap {
-            tap.take(*group, entries);
+        if let Some((log_hook, group)) = &self.log_hook {
+            log_hook.take(*group, entries);
         }
-        if let Some(journal) = &self.audience.change_feed
+        if let Some(change_feed) = &self.audience.change_feed
             && let Some(entry) = entries.iter().rfind(|it| it.tag != EntryKind::Command.tag())
         {
-            journal.pass(entry.id.index);
+            change_feed.pass(entry.id.index);
         }
     }
 

@@ -110,6 +110,6 @@ impl Store for LocalClient {
     }
 
     fn catch_up_with(&self, _: &[u16], done: CaughtUp) {
-        self.read_news(Box::new(|entry| done(entry.map(drop))));
+        self.read_feed(Box::new(|entry| done(entry.map(drop))));
     }
 }

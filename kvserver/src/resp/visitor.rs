@@ -37,10 +37,10 @@ impl Visitor {
         self.0.check(right)
     }
 
-    /// Logs the action `deed` for auditing, with the visitor's user and address.
+    /// Logs `action` for auditing, with the visitor's user and address.
     #[doc(hidden)]
-    pub fn log_deed(&self, deed: &str) {
-        self.0.log_deed(deed);
+    pub fn log_action(&self, action: &str) {
+        self.0.log_action(action);
     }
 
     /// Checks an RPC from a clerk against the ACL, and returns the arguments to pass on to the service. A user with
@@ -69,7 +69,7 @@ impl Visitor {
                 };
                 call.request.ops.iter_mut().try_for_each(|op| user.authorize(op))?;
                 for change in call.request.ops.iter().filter_map(ShownCommand::from_admin_op) {
-                    self.log_deed(&format!("has sent `{change}`"));
+                    self.log_action(&format!("has sent `{change}`"));
                 }
                 let callers = Callers::of(call.request.ops.len(), caller);
                 if has_room && !call.request.ops.is_empty() && !callers.is_empty() {

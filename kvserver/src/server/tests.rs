@@ -310,7 +310,7 @@ pub(crate) fn client_with_ends(
         workload: Arc::clone(&node.workload),
         reporter: StatusReporter::new(&KvMachine::default(), BTreeMap::new(), None),
         listeners: Arc::clone(&node.listeners),
-        journal: Arc::default(),
+        change_feed: Arc::default(),
         is_first_group: false,
         freshness: SharedFreshness::default(),
         pauses: Arc::default(),

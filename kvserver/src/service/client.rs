@@ -30,7 +30,7 @@ pub struct LocalClient {
 impl LocalClient {
     /// Starts a client of the cluster of `node`. It abandons a request after `request_timeout`.
     pub(crate) fn start(node: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
-        let group = Arc::new(GroupClient::of_member(Arc::clone(&node), request_timeout)?);
+        let group = Arc::new(GroupClient::for_member(Arc::clone(&node), request_timeout)?);
         Ok(Self { node, group })
     }
 
@@ -53,7 +53,7 @@ impl LocalClient {
         let attempts = Arc::clone(&self.group.requester.attempts);
         // The watcher drives the change feed reader only for group 1. The feed of any other group is read by a separate
         // `GroupClient`, which outlives this replica.
-        let feed_reader = node.is_first_group.then(|| Arc::clone(&self.group.relay));
+        let feed_reader = node.is_first_group.then(|| Arc::clone(&self.group.feed_reader));
         move || watcher::run(&node, &attempts.requests, feed_reader.as_ref())
     }
 
@@ -155,7 +155,7 @@ impl LocalClient {
     /// See [`Store::catch_up`](crate::resp::Store::catch_up).
     pub(crate) fn catch_up(&self, done: impl FnOnce(Result<(), ExecuteError>) + Send + 'static) {
         let node = Arc::downgrade(&self.node);
-        self.read_news(Box::new(move |entry| match (entry, node.upgrade()) {
+        self.read_feed(Box::new(move |entry| match (entry, node.upgrade()) {
             (Ok(entry), Some(node)) => node.replicated.read_from_with(entry, move |machine| {
                 done(machine.map(drop).map_err(|_| ExecuteError::Stopped));
             }),
@@ -167,9 +167,9 @@ impl LocalClient {
     /// Calls `done` once this node's listeners (blocked clients, subscribers and tracking clients) have received the
     /// events of all acknowledged writes. The local replica may not have applied those writes yet, because the events
     /// can come from another replica.
-    pub(crate) fn read_news(&self, done: CatchUpCallback) {
+    pub(crate) fn read_feed(&self, done: CatchUpCallback) {
         if self.node.is_first_group {
-            self.group.relay.catch_up_with(&self.group.requester, done);
+            self.group.feed_reader.catch_up_with(&self.group.requester, done);
         } else {
             self.group.requester.attempts.ask_read_index(done);
         }

@@ -105,14 +105,14 @@ impl FeedPoll {
     /// Returns the events synchronously if `node` has already applied the entry `through`, and is not in quarantine.
     /// Otherwise returns `None`, and the caller must use the asynchronous path.
     pub(super) fn read_applied(self, node: &Node) -> Option<FeedBatch> {
-        let is_applied = self.through?.index <= node.journal.read(None).through;
+        let is_applied = self.through?.index <= node.change_feed.read(None).through;
         if !is_applied || node.replicated.is_quarantined() {
             return None;
         }
         if self.wants_changes {
-            node.journal.ask_for_changes(self.after, Instant::now());
+            node.change_feed.ask_for_changes(self.after, Instant::now());
         }
-        Some(node.journal.read(self.after))
+        Some(node.change_feed.read(self.after))
     }
 
     /// Reads the change feed of `node` without checking its health. If that replica stops, `done` may be dropped.
@@ -122,16 +122,16 @@ impl FeedPoll {
         selection: Option<Arc<Selection>>,
         done: impl FnOnce(Option<FeedBatch>) + Send + 'static,
     ) {
-        let journal = &node.journal;
+        let change_feed = &node.change_feed;
         let lacks_changes =
-            self.wants_changes && !journal.ask_for_changes(self.after, Instant::now());
+            self.wants_changes && !change_feed.ask_for_changes(self.after, Instant::now());
         match self.through {
-            None if lacks_changes => done(Some(journal.read(self.after))),
-            None => journal.follow(self.after, selection, Box::new(|it| done(Some(it)))),
+            None if lacks_changes => done(Some(change_feed.read(self.after))),
+            None => change_feed.follow(self.after, selection, Box::new(|it| done(Some(it)))),
             Some(entry) => {
-                let journal = Arc::clone(journal);
+                let change_feed = Arc::clone(change_feed);
                 node.replicated.read_from_with(entry, move |machine| {
-                    done(machine.ok().map(|_| journal.read(self.after)));
+                    done(machine.ok().map(|_| change_feed.read(self.after)));
                 });
             }
         }

@@ -71,7 +71,7 @@ enum PollOutcome {
     /// More events may remain. The next poll can be sent at once, possibly to another replica.
     Part,
     /// Nothing more can be done now, because delivery waits for a newer ACL or a newer poll has replaced this one. No
-    /// new poll is sent immediately; the periodic [`FeedReader::tend`] sends one if necessary.
+    /// new poll is sent immediately; the periodic [`FeedReader::maintain`] sends one if necessary.
     Nothing,
 }
 
@@ -135,7 +135,7 @@ pub(super) struct FeedReader {
 struct State {
     /// `None` while the node has no listeners.
     reading: Option<Reading>,
-    /// The total number of blocking commands that had started on this node at the last [`FeedReader::tend`]. If the
+    /// The total number of blocking commands that had started on this node at the last [`FeedReader::maintain`]. If the
     /// total has changed, the node had blocked clients, even if they came and went between two checks.
     waits: u64,
     /// The catch-ups that have not been sent yet, by replica. A key is present while a catch-up poll to that remote
@@ -215,7 +215,7 @@ impl FeedReader {
 
     /// The periodic check: starts or stops reading, switches to another replica if necessary, and handles outages. Call
     /// it several times per second.
-    pub(super) fn tend(self: &Arc<Self>, now: Instant) {
+    pub(super) fn maintain(self: &Arc<Self>, now: Instant) {
         let own = self.own_member();
         let is_own_complete = own.is_some_and(|node| node.replicated.raft().hears_leader());
         let may_give_up = !self.may_be_receiving_answer(now);
@@ -278,8 +278,8 @@ impl FeedReader {
         }
     }
 
-    /// Marks the reader as in use if the node has subscribers or client-side caches. `tend` normally does that, but it
-    /// may never have been called. Without the mark, `begin_drain` would close the reader without delivering the
+    /// Marks the reader as in use if the node has subscribers or client-side caches. `maintain` normally does that, but
+    /// it may never have been called. Without the mark, `begin_drain` would close the reader without delivering the
     /// group's final events.
     pub(super) fn count_subscribers(&self) {
         if self.listeners.feeds.are_open() || self.listeners.caches.are_in_use() {
@@ -535,8 +535,8 @@ impl FeedReader {
                 }
             }
             Some(cursor) if batch.after <= cursor => {
-                let news = || batch.events.iter().filter(move |news| news.index > cursor);
-                let has_messages = news().any(|news| !news.messages.is_empty());
+                let new_events = || batch.events.iter().filter(move |events| events.index > cursor);
+                let has_messages = new_events().any(|events| !events.messages.is_empty());
                 let users = self.listeners.compare_users_with(batch.settings_changes);
                 let lacks_users = has_messages && users == Some(cmp::Ordering::Less);
 
@@ -547,7 +547,7 @@ impl FeedReader {
                 // Waking need not wait for a newer ACL, because the state machine checks the permissions of each
                 // attempt.
                 if is_distant || reading.is_distant {
-                    news().for_each(|news| self.listeners.on_remote_writes(news));
+                    new_events().for_each(|events| self.listeners.on_remote_writes(events));
                 }
 
                 // The replying node has withheld messages, but its ACL is older than ours. The user may have regained
@@ -570,14 +570,14 @@ impl FeedReader {
                         .on_gap("this node has not yet applied a change of users or settings that one of the groups has applied");
                 }
 
-                for news in news() {
+                for events in new_events() {
                     // This entry wrote too many keys to list them.
-                    if !news.has_flushed && matches!(news.changes(), [Change::Everything]) {
+                    if !events.has_flushed && matches!(events.changes(), [Change::Everything]) {
                         self.listeners.caches.invalidate_all();
                     }
-                    self.listeners.caches.on_changes(news.changes());
+                    self.listeners.caches.on_changes(events.changes());
                     if !lacks_users {
-                        self.listeners.on_messages(&news.messages);
+                        self.listeners.on_messages(&events.messages);
                     }
                 }
                 if cursor < batch.changes_after {

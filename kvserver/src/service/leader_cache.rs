@@ -35,9 +35,9 @@ pub(super) enum Followers {
 /// Whether a node can rely on its own member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Soundness {
+pub enum ReplicaHealth {
     /// The member is a voter and is not being removed, so it learns of every new leader.
-    Sound,
+    Healthy,
     /// The member is catching up, has stalled, is being removed, or has lost its data.
     Doubtful,
 }
@@ -70,7 +70,7 @@ pub(super) struct LeaderCache {
 
 #[derive(Default)]
 struct State {
-    member: Option<(Arc<Node>, Soundness)>,
+    member: Option<(Arc<Node>, ReplicaHealth)>,
     leader_hint: LeaderHint,
     /// The replica that is asked next, if this node has no healthy replica.
     presumed_leader: Option<PeerId>,
@@ -87,7 +87,7 @@ impl LeaderCache {
 
     /// A cache that always takes the leader from `member`.
     pub(super) fn for_member(member: Arc<Node>) -> Self {
-        let state = State { member: Some((member, Soundness::Sound)), ..State::default() };
+        let state = State { member: Some((member, ReplicaHealth::Healthy)), ..State::default() };
         Self {
             group: None,
             end_to: Box::new(|_| None),
@@ -96,7 +96,7 @@ impl LeaderCache {
         }
     }
 
-    pub(super) fn set_member(&self, member: Option<(Arc<Node>, Soundness)>) {
+    pub(super) fn set_member(&self, member: Option<(Arc<Node>, ReplicaHealth)>) {
         let former = std::mem::replace(&mut self.state.lock().member, member);
         // Dropping a peer waits for its threads, so no lock may be held.
         drop(former);
@@ -191,7 +191,9 @@ impl LeaderCache {
     /// This node's replica of the group, if it can be relied on to know the leader.
     pub(super) fn healthy_member(&self) -> Option<Arc<Node>> {
         let member = self.state.lock().member.clone();
-        member.filter(|(_, soundness)| *soundness == Soundness::Sound).map(|(node, _)| node)
+        member
+            .filter(|(_, replica_health)| *replica_health == ReplicaHealth::Healthy)
+            .map(|(node, _)| node)
     }
 
     /// The replicas that this node can reach now, and the route to each.

@@ -528,7 +528,7 @@ impl KvReply {
 
 impl RequestOutcome {
     /// Reads the `answers` to a request that executes operations, or calls a shard state.
-    pub fn of_answers(answers: Answers) -> Self {
+    pub fn from_answers(answers: Answers) -> Self {
         match *answers {
             [Answer::Error(OpError::NotRouted), Answer::Integer(index)] => {
                 Self::NotRouted { index: index.unsigned_abs() }
@@ -548,7 +548,7 @@ impl RequestOutcome {
             (Action::AskReadIndex, [Answer::Integer(index), Answer::Integer(term)]) => {
                 Self::ReadIndex(EntryId::new(index.cast_unsigned(), term.cast_unsigned()))
             }
-            _ => Self::of_answers(answers),
+            _ => Self::from_answers(answers),
         }
     }
 }

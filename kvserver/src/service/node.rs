@@ -60,7 +60,7 @@ pub(crate) struct Node {
     pub(crate) workload: Arc<WorkloadWatch>,
     pub(crate) reporter: StatusReporter,
     pub(crate) listeners: Arc<Listeners>,
-    pub(crate) journal: Arc<ChangeFeed>,
+    pub(crate) change_feed: Arc<ChangeFeed>,
     pub(crate) is_first_group: bool,
     pub(crate) freshness: SharedFreshness,
     pub(crate) pauses: Arc<Pauses>,

@@ -53,8 +53,8 @@
 //! requests that may be slow, such as a clerk's, have no front end. For those, this queue makes the [fast
 //! attempt](Batch::trial), and then claims the slot itself.
 //!
-//! Some names in the code call a use of the slot a *turn*, a fast attempt a *trial*, a timestamp a *stamp*, and request
-//! metadata a *note*.
+//! Released names call a use of the slot a *turn* (`Batch::takes_turn`) and a fast attempt a *trial* (`Batch::trial`).
+//! Some names also call a timestamp a *stamp*, and request metadata a *note*.
 //!
 //! After a slow command, its slot is released only when the requests that waited behind the command have been served. A
 //! short command therefore waits for at most one slow command, however many clients send slow ones. The slot is also
@@ -431,7 +431,7 @@ impl RequestQueue {
         }
 
         let is_fast_attempt = call.scheduling(level) == Scheduling::FastAttempt;
-        let fast_attempt = is_fast_attempt.then(|| Arc::new(call.request.to_trial()));
+        let fast_attempt = is_fast_attempt.then(|| Arc::new(call.request.to_fast_attempt()));
         let attempt = Arc::clone(fast_attempt.as_ref().unwrap_or(&call.request));
         let entry = (!attempt.is_read()).then(|| attempt.encode_stamped(stamp.or(attempt.stamp)));
         call.needs_upload = matches!(&entry, Some(Ok(bytes)) if bytes.len() > REQUEST_BYTES_MAX);

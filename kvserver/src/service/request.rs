@@ -252,7 +252,7 @@ impl ServiceRequest {
     }
 
     /// The same request as a [fast attempt](Batch::trial).
-    pub(crate) fn to_trial(&self) -> Self {
+    pub(crate) fn to_fast_attempt(&self) -> Self {
         Self { batch: Some(Batch::trial()), ..self.clone() }
     }
 }

@@ -214,7 +214,7 @@ impl Timekeeper {
     /// The timekeeper that follows the clock of `machine`.
     pub(crate) fn new(machine: &mut KvMachine, is_first_group: bool) -> Arc<Self> {
         let mut state = State { is_first_group, ..State::default() };
-        state.clock.dates_log = machine.tap.is_some();
+        state.clock.dates_log = machine.log_hook.is_some();
         let timekeeper = Arc::new(Self {
             started: Instant::now(),
             state: Mutex::new(state),

@@ -58,12 +58,12 @@ pub(super) fn run(
 
         let now = Instant::now();
         if node.pauses.has_just_woken() || !node.replicated.raft().hears_leader() {
-            node.journal.await_readers(now);
+            node.change_feed.await_readers(now);
         }
-        node.journal.expire(now);
+        node.change_feed.expire(now);
         watcher.update_freshness(now);
         if let Some(feed_reader) = feed_reader {
-            feed_reader.tend(now);
+            feed_reader.maintain(now);
         }
         watcher.run_maintenance(now);
         node.queue.tick();
@@ -93,7 +93,7 @@ impl Watcher<'_> {
         let leads = id == Some(self.node.me);
         self.node.queue.executor.timekeeper.set_leader(leads.then_some(term));
         self.node.limits.heartbeat.hurry();
-        self.node.journal.is_of_leader.store(leads, Ordering::Relaxed);
+        self.node.change_feed.is_of_leader.store(leads, Ordering::Relaxed);
         self.grace.on_new_leader(Instant::now());
         self.requests.retry_all();
         if let Some(on_new_leader) = self.node.on_new_leader.get() {

@@ -29,7 +29,7 @@ impl Twin {
     }
 
     /// Takes the next step of a snapshot, if one is due after the entry at `index`.
-    pub(crate) fn tend_snapshots(&mut self, index: u64) {
+    pub(crate) fn maintain_snapshots(&mut self, index: u64) {
         if !index.is_multiple_of(Self::SNAPSHOT_INTERVAL) {
             return;
         }

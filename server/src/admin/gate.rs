@@ -123,7 +123,7 @@ impl Guarded {
         if let Some(change) = change_in(method, args)
             && std::mem::replace(&mut *self.last_change.lock(), args.to_vec()) != args
         {
-            self.visitor.log_deed(&format!("has asked to {change}"));
+            self.visitor.log_action(&format!("has asked to {change}"));
         }
         self.writes.note_call(method, args);
         self.all.handle(method, args, reply)
@@ -200,12 +200,12 @@ fn reply_without_leader(method: &str) -> Option<Vec<u8>> {
 
 /// Converts a refusal into a denial whose message also tells the user how to fix it.
 pub(super) fn explain(refusal: &NotAllowed) -> Denial {
-    let cure = match refusal {
+    let fix = match refusal {
         NotAllowed::NeedsPassword => {
             "give them with --user and --password-file, or in OARLOCK_USER and OARLOCK_PASSWORD"
         }
         NotAllowed::WrongPassword => "check --user, --password-file and OARLOCK_PASSWORD",
         _ => "name another with --user, or add the right with ACL SETUSER",
     };
-    Denial::new(format!("{refusal}; {cure}"))
+    Denial::new(format!("{refusal}; {fix}"))
 }

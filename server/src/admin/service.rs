@@ -140,7 +140,7 @@ impl NodeService {
                 self.backups.piece(request, reply);
             }
         } else if method == backup::RELAY.name {
-            if let Ok(relay) = codec::decode::<backup::Relay>(args) {
+            if let Ok(relay) = codec::decode::<backup::RelayRequest>(args) {
                 backup::relay(&self.groups, &relay, reply);
             }
         } else {

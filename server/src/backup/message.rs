@@ -33,7 +33,7 @@ pub(crate) const RELAY: Method = Method::bulk("Node.BackupRelay");
 
 /// A call for the node `donor`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Relay {
+pub(crate) struct RelayRequest {
     pub(crate) donor: u64,
     pub(crate) call: DonorCall,
 }
@@ -58,11 +58,11 @@ impl DonorCall {
         }
     }
 
-    /// Like [`encode`](Self::encode), but if `donor` names another node, wraps the call in a `Relay` request. The node
+    /// Like [`encode`](Self::encode), but if `donor` names another node, wraps the call in a `RelayRequest`. The node
     /// that is called directly then forwards it to the donor.
     pub(super) fn encode_for(self, donor: Option<u64>) -> (Method, Vec<u8>) {
         match donor {
-            Some(donor) => (RELAY, encode(&Relay { donor, call: self })),
+            Some(donor) => (RELAY, encode(&RelayRequest { donor, call: self })),
             None => self.encode(),
         }
     }
@@ -193,7 +193,7 @@ pub(crate) enum Piece {
     Refused(String),
 }
 
-impl Wire for Relay {}
+impl Wire for RelayRequest {}
 impl Wire for Begin {}
 impl Wire for BeginGroup {}
 impl Wire for BeginPart {}

@@ -49,7 +49,8 @@ use std::path::Path;
 pub use cut::NoCut;
 pub use error::Error;
 pub(crate) use message::{
-    BEGIN, BEGIN_GROUP, BEGIN_PART, Begin, BeginGroup, BeginPart, COMMITS, PIECE, RELAY, Relay,
+    BEGIN, BEGIN_GROUP, BEGIN_PART, Begin, BeginGroup, BeginPart, COMMITS, PIECE, RELAY,
+    RelayRequest,
 };
 pub(crate) use serving::{Backups, Wanted, relay, step_commits};
 pub use target::NO_NODE;

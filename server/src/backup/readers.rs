@@ -76,10 +76,10 @@ impl Readers {
         outcome.and(self.grant(&file, GROUP_READS_DIR))
     }
 
-    fn grant(self, file: &File, rights: u32) -> io::Result<()> {
+    fn grant(self, file: &File, permissions: u32) -> io::Result<()> {
         let before = file.metadata()?;
         let is_of_group = before.gid() == self.group;
-        if is_of_group && before.mode() & rights == rights {
+        if is_of_group && before.mode() & permissions == permissions {
             return Ok(());
         }
         // A file has only one group. Changing it would take access away from the current group, on which some job may
@@ -101,7 +101,7 @@ impl Readers {
         }
         // The new mode omits the set-group-ID bit, because systemd's `RestrictSUIDSGID` makes `chmod` fail for any mode
         // that includes it.
-        file.set_permissions(Permissions::from_mode((before.mode() & ALL_USERS) | rights))
+        file.set_permissions(Permissions::from_mode((before.mode() & ALL_USERS) | permissions))
     }
 }
 

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 
 use super::message::{
     BeginReply, CommitIndex, CommitsCall, CommitsStep, Contents, DonorCall, HOLD_MAX, Piece,
-    PieceRequest, Position, Relay, SnapshotHead,
+    PieceRequest, Position, RelayRequest, SnapshotHead,
 };
 use crate::admin::verify::comparison_of;
 
@@ -161,14 +161,18 @@ pub(crate) fn step_commits(node: &ShardedNode, call: CommitsCall, reply: ReplySl
         (None, _) => {
             if let Some(leader) = replicated.leader().1.filter(|_| !call.is_forwarded) {
                 let call = DonorCall::Commits(CommitsCall { is_forwarded: true, ..call });
-                relay(node, &Relay { donor: leader.node().0, call }, reply);
+                relay(node, &RelayRequest { donor: leader.node().0, call }, reply);
             }
         }
     }
 }
 
 /// Forwards a call to the node that supplies the data (the *donor*). This node keeps no state about it.
-pub(crate) fn relay(node: &ShardedNode, Relay { donor, call }: &Relay, reply: ReplySlot) {
+pub(crate) fn relay(
+    node: &ShardedNode,
+    RelayRequest { donor, call }: &RelayRequest,
+    reply: ReplySlot,
+) {
     if let Some(end) = node.first().replicated().raft().end_to(PeerId(*donor)) {
         let (method, args) = call.encode();
         end.start(method, args, reply);

@@ -56,7 +56,8 @@ pub struct Verdict {
 pub struct Readiness {
     pub is_ready: bool,
     /// Whether the node is a healthy voter in each of its groups.
-    pub is_sound_voter: bool,
+    #[serde(rename = "is_sound_voter")]
+    pub is_healthy_voter: bool,
     pub sentence: String,
 }
 
@@ -121,7 +122,8 @@ pub enum State {
     Stopping,
     /// It did not reply to the latest request, or has just lost its leader.
     Unknown,
-    Sound,
+    #[serde(rename = "sound")]
+    Healthy,
     /// It is a new replica that is still receiving its data, and has no vote yet. This is not a fault of its node.
     Copying,
 }
@@ -169,7 +171,11 @@ impl Health {
                 State::Dead => NodeHealth::Dead,
                 State::Lost => NodeHealth::Lost,
                 State::Missing | State::CutOff | State::Lagging => NodeHealth::Lagging,
-                State::Full | State::Stopping | State::Unknown | State::Sound | State::Copying => {
+                State::Full
+                | State::Stopping
+                | State::Unknown
+                | State::Healthy
+                | State::Copying => {
                     return None;
                 }
             };

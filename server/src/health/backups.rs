@@ -45,18 +45,18 @@ pub(crate) fn note(me: u64, schedule: &Schedule, uptime: Duration, notes: &mut N
     let age_of = |began| (UNIX_EPOCH + Duration::from_secs(began)).elapsed().unwrap_or_default();
     if is_overdue(schedule_state.newest.map(age_of), uptime, every) {
         let sentence = format!("Node {me} knows of no scheduled backup from the last two periods.");
-        let cure = "The nodes' logs say what a backup waits for. If one takes that long, raise --backup-every.";
+        let fix = "The nodes' logs say what a backup waits for. If one takes that long, raise --backup-every.";
         notes
             .findings
-            .push(Finding { node: Some(me), ..Finding::new(Kind::BackupOverdue, sentence, cure) });
+            .push(Finding { node: Some(me), ..Finding::new(Kind::BackupOverdue, sentence, fix) });
     }
     if let Some(error) = schedule_state.error {
         let sentence = format!("A scheduled backup has failed at node {me}: {error}.");
-        let cure = "The node retries automatically, and other nodes take over meanwhile. If its disk or its bucket \
+        let fix = "The node retries automatically, and other nodes take over meanwhile. If its disk or its bucket \
              is the cause, check its --backup-dir.";
         notes
             .findings
-            .push(Finding { node: Some(me), ..Finding::new(Kind::BackupFailed, sentence, cure) });
+            .push(Finding { node: Some(me), ..Finding::new(Kind::BackupFailed, sentence, fix) });
     }
 }
 
@@ -83,16 +83,16 @@ fn note_place(me: u64, schedule: &Schedule, notes: &mut Notes) {
             "Node {me} keeps its backups in a directory, and other nodes in {}. While those are down, the bucket gets no writes.",
             bucket.place
         );
-        let cure = "Give all nodes the same --backup-dir, also in the folder of `oarlock init`.";
+        let fix = "Give all nodes the same --backup-dir, also in the folder of `oarlock init`.";
         notes.findings.push(Finding {
             node: Some(me),
-            ..Finding::new(Kind::BackupPlaceFails, sentence, cure)
+            ..Finding::new(Kind::BackupPlaceFails, sentence, fix)
         });
     }
 
     if let Some(error) = schedule.place_error() {
         let sentence = format!("Node {me} cannot use its backup destination: {error}.");
-        let cure = match schedule.bucket {
+        let fix = match schedule.bucket {
             Some(_) => {
                 "The node retries automatically. Check the bucket, and the node's keys and endpoint."
             }
@@ -103,7 +103,7 @@ fn note_place(me: u64, schedule: &Schedule, notes: &mut Notes) {
         };
         notes.findings.push(Finding {
             node: Some(me),
-            ..Finding::new(Kind::BackupPlaceFails, sentence, cure)
+            ..Finding::new(Kind::BackupPlaceFails, sentence, fix)
         });
     }
 }
@@ -122,8 +122,8 @@ fn note_archive(me: u64, schedule: &Schedule, period: Duration, notes: &mut Note
         help: "For how long the oldest entry that this node has not archived yet has waited",
         value: lag.as_secs_f64(),
     });
-    let mut find = |kind, sentence: String, cure: &str| {
-        notes.findings.push(Finding { node: Some(me), ..Finding::new(kind, sentence, cure) });
+    let mut find = |kind, sentence: String, fix: &str| {
+        notes.findings.push(Finding { node: Some(me), ..Finding::new(kind, sentence, fix) });
     };
 
     if status.is_full || status.shortened_at.is_some_and(|at| at.elapsed() < period) {
@@ -149,12 +149,12 @@ fn note_archive(me: u64, schedule: &Schedule, period: Duration, notes: &mut Note
     });
     if let Some(error) = status.error.or(hang) {
         let sentence = format!("Node {me} cannot archive its log: {error}.");
-        let cure = if schedule.bucket.is_some() {
+        let fix = if schedule.bucket.is_some() {
             "The node retries automatically. Check the bucket, and the node's --s3-endpoint and --s3-keys-file."
         } else {
             "The node retries automatically. Check its --backup-dir."
         };
-        find(Kind::ArchiveFailed, sentence, cure);
+        find(Kind::ArchiveFailed, sentence, fix);
     }
 
     let gaps = schedule.archive_gaps();

@@ -73,11 +73,11 @@ pub(crate) fn note(me: u64, expiry: Expiry, now: SystemTime, notes: &mut Notes) 
     };
     let end = humantime::format_rfc3339_seconds(expires_at.max(SystemTime::UNIX_EPOCH));
     let sentence = format!("The {} of node {me} {verb} at {end}.", expiry.of.noun());
-    let cure = format!(
+    let fix = format!(
         "{}. The node reloads the files without a restart.",
         capitalized(expiry.of.advice())
     );
-    notes.findings.push(Finding { severity, ..Finding::new(kind, sentence, cure) });
+    notes.findings.push(Finding { severity, ..Finding::new(kind, sentence, fix) });
 }
 
 /// The finding that node `me` cannot use the files that are on its disk now.
@@ -97,9 +97,9 @@ pub(crate) fn lacks_host(me: u64, host: &str) -> Finding {
     let sentence = format!(
         "The certificate of node {me} does not name {host}, by which clients are told to reach it."
     );
-    let cure = "Sign one with that host in its subjectAltName, and replace the files of --tls-cert and --tls-key. \
+    let fix = "Sign one with that host in its subjectAltName, and replace the files of --tls-cert and --tls-key. \
          The node reloads them without a restart.";
-    Finding::new(Kind::CertificateLacksHost, sentence, cure)
+    Finding::new(Kind::CertificateLacksHost, sentence, fix)
 }
 
 #[cfg(test)]

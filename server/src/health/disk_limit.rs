@@ -40,9 +40,9 @@ fn note(me: u64, state_bytes: u64, limit_bytes: u64, is_enforced: bool, notes: &
         let sentence = format!(
             "Node {me} has {state_mib} MiB of data, and its disk has room for {limit_mib} MiB."
         );
-        let cure = "Delete keys, or enlarge the disk. Writes are refused once a majority of the nodes is out of \
+        let fix = "Delete keys, or enlarge the disk. Writes are refused once a majority of the nodes is out of \
              space. A node this full that falls far behind may have to be replaced.";
-        let finding = Finding::new(Kind::DiskLimitNear, sentence, cure);
+        let finding = Finding::new(Kind::DiskLimitNear, sentence, fix);
         notes.findings.push(Finding { node: Some(me), ..finding });
     }
 }

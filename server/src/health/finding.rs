@@ -75,21 +75,22 @@ pub struct Finding {
     pub groups: Vec<u64>,
     pub sentence: String,
     /// Advice on how to fix the problem, in full sentences.
-    pub cure: String,
-    /// The command that `cure` ends with, if there is one to type.
+    #[serde(rename = "cure")]
+    pub fix: String,
+    /// The command that `fix` ends with, if there is one to type.
     pub command: Option<String>,
 }
 
 impl Finding {
     /// A warning about no particular node or group.
-    pub fn new(kind: Kind, sentence: impl Into<String>, cure: impl Into<String>) -> Self {
+    pub fn new(kind: Kind, sentence: impl Into<String>, fix: impl Into<String>) -> Self {
         Self {
             kind,
             severity: Severity::Warning,
             node: None,
             groups: Vec::new(),
             sentence: sentence.into(),
-            cure: cure.into(),
+            fix: fix.into(),
             command: None,
         }
     }

@@ -29,8 +29,8 @@ pub(crate) fn watch(monitor: &Monitor, raft: Raft, dialers: ForeignPeers) {
 
         let sentence =
             format!("Node {me} is listed together with nodes that do not belong to its cluster.");
-        let cure = capitalized(&issue.explain(status.id, &status.configuration));
-        let finding = Finding::new(Kind::ForeignNode, sentence, format!("{cure}."));
+        let fix = capitalized(&issue.explain(status.id, &status.configuration));
+        let finding = Finding::new(Kind::ForeignNode, sentence, format!("{fix}."));
         notes.findings.push(Finding { node: Some(me), ..finding });
         notes.apart = apart.iter().map(|node| node.0).collect();
     });

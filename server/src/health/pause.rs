@@ -17,10 +17,10 @@ pub(crate) fn watch(monitor: &Monitor, front: &Arc<FrontEnd>) {
             let sentence = format!(
                 "The clients of node {me} are paused, because a client has sent CLIENT PAUSE."
             );
-            let cure = "The pause ends when its timeout expires, or with CLIENT UNPAUSE.";
+            let fix = "The pause ends when its timeout expires, or with CLIENT UNPAUSE.";
             notes.findings.push(Finding {
                 node: Some(me),
-                ..Finding::new(Kind::ClientsPaused, sentence, cure)
+                ..Finding::new(Kind::ClientsPaused, sentence, fix)
             });
         }
     });

@@ -218,8 +218,8 @@ impl Scrape {
         })?;
         gauges("slots", "The number of the group's slots", &|it| it.slots)?;
         gauges("voters", "The number of the group's voters", &|it| voters(it, &|_| true))?;
-        let sound = |it: &Group| voters(it, &|state| state == State::Sound);
-        gauges("sound_voters", "The number of voters that answer and keep up", &sound)?;
+        let healthy = |it: &Group| voters(it, &|state| state == State::Healthy);
+        gauges("sound_voters", "The number of voters that answer and keep up", &healthy)?;
         gauges(
             "copying_replicas",
             "The number of the group's replicas that are being copied",

@@ -136,7 +136,7 @@ impl RunningNode {
         let readiness = self.monitor.health().readiness;
         let is_ready = match query {
             "" => readiness.is_ready,
-            "voter" => readiness.is_sound_voter,
+            "voter" => readiness.is_healthy_voter,
             _ => return Response::text("400 Bad Request", "Ask for /readyz or /readyz?voter."),
         };
         let status = if is_ready { "200 OK" } else { UNAVAILABLE };

@@ -70,7 +70,7 @@ impl Groups {
         let mut extras = KvExtras::default();
         extras.hold_level = config.hold_level;
         extras.capacity = Some(Meter::new(config, None).measure());
-        extras.log_tap = schedule.archive.clone().map(|queue| queue as _);
+        extras.log_hook = schedule.archive.clone().map(|queue| queue as _);
         extras.verify_every = config.verify_every;
         extras.objection_to_bootstrap = objection;
 

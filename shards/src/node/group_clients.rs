@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use oarlock_kvserver::resp::CaughtUp;
 use oarlock_kvserver::sharding::{
-    Callers, ClientContext, EndTo, GroupClient, RequestOutcome, Scope, ServiceRequest, Soundness,
-    scope_of,
+    Callers, ClientContext, EndTo, GroupClient, ReplicaHealth, RequestOutcome, Scope,
+    ServiceRequest, scope_of,
 };
 use oarlock_kvserver::{Answer, Batch, ExecuteError, NodeMistake, OpError};
 use oarlock_rpc::codec;
@@ -32,8 +32,8 @@ pub(super) struct GroupClients {
     pub(super) view: Arc<SharedView>,
     /// The client of group 1. That group is never removed, so its client is kept outside `others` and needs no lock.
     pub(super) first: Arc<GroupClient>,
-    /// The clients of all groups except group 1. Only one thread changes this map: the surveyor thread on a node, or
-    /// the heartbeat thread on a gateway.
+    /// The clients of all groups except group 1. Only one thread changes this map: the client updater thread on a node,
+    /// or the heartbeat thread on a gateway.
     pub(super) others: RwLock<BTreeMap<GroupId, Client>>,
     /// The clients of removed groups, with the time of removal. The thread that changes `others` moves a client here
     /// while it holds the lock of `others`.
@@ -55,7 +55,7 @@ pub(super) struct Client {
     /// attempt.
     pub(super) first_generation: u16,
     /// Whether the client can rely on this node's own replica of the group.
-    pub(super) soundness: Soundness,
+    pub(super) replica_health: ReplicaHealth,
 }
 
 impl GroupClients {
@@ -114,7 +114,7 @@ impl GroupClients {
                 group,
                 calls: Arc::new(calls),
                 first_generation: view.first_generation(group),
-                soundness: Soundness::Doubtful,
+                replica_health: ReplicaHealth::Doubtful,
             }),
             Err(error) => {
                 log::warn!(target: "MOVE", "cannot start the client for {group}: {error}");

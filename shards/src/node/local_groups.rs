@@ -6,7 +6,7 @@ use std::task::Waker;
 use std::time::Instant;
 
 use oarlock_kvserver::resp::{CaughtUp, Store};
-use oarlock_kvserver::sharding::Soundness;
+use oarlock_kvserver::sharding::ReplicaHealth;
 use oarlock_kvserver::{ExecuteError, KvServer, Level, LocalClient};
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::Router;
@@ -114,16 +114,16 @@ impl LocalGroups {
 
     /// This node's replica of `group`, if it is running and was healthy at the last periodic check: a voter that is not
     /// lagging behind its leader. The replica of group 1 is always returned.
-    pub(super) fn sound_server(&self, group: GroupId) -> Option<KvServer> {
-        let is_sound = |client: &Client| client.soundness == Soundness::Sound;
+    pub(super) fn healthy_server(&self, group: GroupId) -> Option<KvServer> {
+        let is_healthy = |client: &Client| client.replica_health == ReplicaHealth::Healthy;
         self.server(group).filter(|_| {
-            group == FIRST || self.clients.others.read().get(&group).is_some_and(is_sound)
+            group == FIRST || self.clients.others.read().get(&group).is_some_and(is_healthy)
         })
     }
 
     /// The node that leads `group`, as far as this node knows.
     pub(super) fn leader(&self, group: GroupId) -> Option<PeerId> {
-        let leader = if let Some(server) = self.sound_server(group) {
+        let leader = if let Some(server) = self.healthy_server(group) {
             server.replicated().leader().1
         } else {
             let view = self.view.get();
@@ -141,7 +141,7 @@ impl LocalGroups {
         group: GroupId,
         writer: (u64, Waker),
     ) -> Option<Instant> {
-        let server = self.sound_server(group);
+        let server = self.healthy_server(group);
         let own = server
             .as_ref()
             .and_then(|it| LocalClient::back_pressure_until(&it.client(), Some(writer)));
@@ -162,7 +162,7 @@ impl LocalGroups {
     /// with the highest applied index.
     pub(super) fn figures(&self, group: GroupId) -> Option<Figures> {
         let view = self.view.get();
-        if let Some(server) = self.sound_server(group) {
+        if let Some(server) = self.healthy_server(group) {
             return Some(figures_of(&server, &view, group));
         }
         let observed = self.observed.lock();

@@ -107,12 +107,12 @@ impl Replayed {
         entries: &[Entry],
         scratch: &Arc<Scratch>,
     ) -> Result<Self, String> {
-        Self::of_stream(group, snapshot, entries, scratch)
+        Self::from_stream(group, snapshot, entries, scratch)
     }
 
     /// Like [`on_disk`](Self::on_disk), for more entries than fit in memory.
     #[doc(hidden)]
-    pub fn of_stream(
+    pub fn from_stream(
         group: GroupId,
         snapshot: Option<&Snapshot>,
         entries: impl IntoIterator<Item: Borrow<Entry>>,

@@ -59,7 +59,7 @@ pub(super) type InPlace<'a> = ShardCommand<Vec<(u16, Op<&'a [u8]>)>>;
 impl ShardCommand {
     /// Converts a planner's `action` into a command for group 1. `controller` is the state from which the action was
     /// planned. Returns `None` if the action is a Raft membership change of group 1, which needs no command.
-    pub(super) fn of_action(controller: &ClusterController, action: &Action) -> Option<Self> {
+    pub(super) fn from_action(controller: &ClusterController, action: &Action) -> Option<Self> {
         let version = controller.desired().version;
         let settled = controller.placement.settled.num();
         match action {

@@ -63,7 +63,7 @@
 //! | `view` | this node's copy of the controller's state, and which group owns which slot |
 //! | `host`, `local_groups` | the replicas on this node |
 //! | `group_clients` | this process's client for each group |
-//! | `report_collector`, `surveyor` | poll the other nodes for replicas and leaders, and update the group clients |
+//! | `report_collector`, `client_updater` | poll the other nodes for replicas and leaders, and update the group clients |
 //! | `router` | sends each operation of a client or a clerk to its group, and combines the groups' replies |
 //! | `store` | presents the router and this node's replicas to the front end as its store |
 //! | `settings` | propagates the settings to all groups |
@@ -81,6 +81,7 @@
 //! | `stepped` | groups without a node, for the simulation |
 
 mod back_pressure;
+mod client_updater;
 mod command_check;
 #[doc(hidden)]
 pub mod gateway;
@@ -105,7 +106,6 @@ pub(crate) mod stepped;
 mod steps;
 mod store;
 mod supervisor;
-mod surveyor;
 #[cfg(test)]
 mod tests;
 mod view;

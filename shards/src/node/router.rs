@@ -79,7 +79,7 @@ pub(super) struct NextRound {
 }
 
 /// Everything that is needed to start the router thread. A node with one group rarely needs that thread, so the node's
-/// surveyor thread starts it on demand.
+/// client updater thread starts it on demand.
 pub(super) struct UnstartedRouter {
     pub(super) router: Router,
     pub(super) next_rounds: Receiver<NextRound>,

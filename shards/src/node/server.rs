@@ -17,6 +17,7 @@ use oarlock_storage::{DiskOptions, Persister};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
+use super::client_updater::ClientUpdater;
 use super::gateway::GatewayService;
 use super::host::{Host, PlacementOptions};
 use super::links::{Links, MemberService};
@@ -33,7 +34,6 @@ use super::supervisor;
 use super::supervisor::directories::group_dirs;
 use super::supervisor::hosting::{Alarm, Hosting, ReplicaFactory};
 use super::supervisor::leading::LEADERSHIP_TRANSFER_TIMEOUT;
-use super::surveyor::Surveyor;
 use super::view::SharedView;
 use crate::config::{FIRST, GroupId};
 
@@ -83,14 +83,14 @@ impl ShardedNode {
     ) -> Result<Self, OpenError> {
         let me = PeerId(disk.node_id);
         let (wake_supervisor, wakeups) = bounded(1);
-        let (wake_surveyor, surveyor_wakeups) = bounded(1);
-        let view = SharedView::new(vec![wake_supervisor, wake_surveyor]);
+        let (wake_client_updater, client_updater_wakeups) = bounded(1);
+        let view = SharedView::new(vec![wake_supervisor, wake_client_updater]);
 
         let links = Links::new(cluster.connect);
         let cluster = Cluster { initial: cluster.initial, connect: links.clone() };
         extras.shard_state = Some(GroupShardState::new(FIRST, Arc::clone(&view)));
         let verify_every = extras.verify_every;
-        let log_tap = extras.log_tap.clone();
+        let log_hook = extras.log_hook.clone();
         let open = || KvServer::open_with(me, cluster, persister, options.clone(), extras);
         let first = oarlock_sync::log_scope::within(Some(FIRST.0), open)?;
         let groups = Arc::new(LocalGroups::new(me, Host::new(placement), first, view));
@@ -104,9 +104,9 @@ impl ShardedNode {
 
         let (reasons, failures) = bounded(1);
         let alarm = Arc::new(Alarm { reasons, is_lasting: false.into() });
-        let surveyor = Surveyor::new(Arc::clone(&groups), Arc::clone(&links));
+        let client_updater = ClientUpdater::new(Arc::clone(&groups), Arc::clone(&links));
         let factory =
-            ReplicaFactory { links, dir: dir.to_owned(), disk, options, verify_every, log_tap };
+            ReplicaFactory { links, dir: dir.to_owned(), disk, options, verify_every, log_hook };
         let hosting = Hosting::new(Arc::clone(&groups), factory, Arc::clone(&alarm));
 
         let report_collector =
@@ -126,7 +126,9 @@ impl ShardedNode {
             supervisor::run(hosting, &wakeups, &supervisor_stop);
         })?;
         let router = UnstartedRouter { router, next_rounds, threads: Arc::clone(&node.threads) };
-        node.spawn("groups-surveyor", move || surveyor.run(router, &surveyor_wakeups, &stop))?;
+        node.spawn("groups-surveyor", move || {
+            client_updater.run(router, &client_updater_wakeups, &stop)
+        })?;
         Ok(node)
     }
 
@@ -242,7 +244,7 @@ impl ShardedNode {
     /// The Raft membership of each group that has finished its bootstrap, except group 1. Returns `None` unless all
     /// those groups have a leader, and this node has caught up with group 1 since it started.
     pub fn members_of_led_groups(&self) -> Option<Vec<Configuration>> {
-        let members_of = |group| match self.groups.sound_server(group) {
+        let members_of = |group| match self.groups.healthy_server(group) {
             Some(server) => {
                 let raft = server.replicated().raft();
                 raft.hears_leader().then(|| raft.configuration())
@@ -305,8 +307,8 @@ impl ShardedNode {
         drop(self.stop.lock().take());
         self.first().kill();
 
-        // Take the threads from the list one at a time. Until the surveyor thread has exited, it may still start the
-        // router thread and add it to the list.
+        // Take the threads from the list one at a time. Until the client updater thread has exited, it may still start
+        // the router thread and add it to the list.
         let next_thread = || self.threads.lock().pop();
         while let Some(thread) = next_thread() {
             drop(thread);

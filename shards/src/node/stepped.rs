@@ -89,7 +89,7 @@ pub struct ShardRequest(ShardCommand);
 
 impl ShardRequest {
     /// A step of a move, or a clerk's request of one slot.
-    pub fn of_command(command: Command) -> Self {
+    pub fn from_command(command: Command) -> Self {
         let routed = |ops: Vec<Op>, request_id| {
             let ops = ops.into_iter().map(|op| (slot_of(&op), op)).collect();
             ShardCommand::Ops { ops, request_id }
@@ -103,7 +103,7 @@ impl ShardRequest {
     }
 
     /// An operator's `change` of configuration `settled`.
-    pub fn of_change(settled: u64, change: GroupChange) -> Self {
+    pub fn from_change(settled: u64, change: GroupChange) -> Self {
         Self(ShardCommand::Change {
             settled,
             change,
@@ -113,13 +113,13 @@ impl ShardRequest {
 
     /// Converts a planner's `action` into a command for group 1. `controller` is the state from which the action was
     /// planned. Returns `None` if the action is a Raft membership change rather than a command.
-    pub fn of_action(controller: &ClusterController, action: &Action) -> Option<Self> {
-        ShardCommand::of_action(controller, action).map(Self)
+    pub fn from_action(controller: &ClusterController, action: &Action) -> Option<Self> {
+        ShardCommand::from_action(controller, action).map(Self)
     }
 
     /// The command with which a migrator reports the outcome of configuration `num`. If `kept` is `None`, all moves
     /// have finished. Otherwise the change was rolled back, and `kept` lists the moves that were cancelled.
-    pub fn of_report(num: u64, kept: Option<Vec<Move>>) -> Self {
+    pub fn from_report(num: u64, kept: Option<Vec<Move>>) -> Self {
         Self(
             kept.map_or(ShardCommand::Settle(num), |kept| ShardCommand::SettleWithdrawn {
                 num,

@@ -136,7 +136,7 @@ impl DirectEnd {
 
     /// Whether the direct route is healthy, so that a relay would not help with `call`: no step is outstanding, and the
     /// leaders of the step's group and of the new group are reachable.
-    fn is_sound_for(&self, call: &StepCall) -> bool {
+    fn is_healthy_for(&self, call: &StepCall) -> bool {
         let hears_leader = |group| self.groups.leader(group).is_some_and(|node| self.hears(node));
         self.in_flight.load(Ordering::SeqCst) == 0
             && hears_leader(call.group)
@@ -167,7 +167,7 @@ impl End for RelayEnd {
     fn start(&self, _: Method, args: Vec<u8>, done: Completion) {
         let DirectEnd { groups, group, .. } = &*self.direct;
         let call = StepCall::new(groups, *group, &args);
-        if self.direct.is_sound_for(&call) || NodeMistake::RelaysNoStep.is_made() {
+        if self.direct.is_healthy_for(&call) || NodeMistake::RelaysNoStep.is_made() {
             return;
         }
 

@@ -248,7 +248,7 @@ impl SharedView {
         self.departures.lock().unwrap_or_else(PoisonError::into_inner).drain(..).for_each(act);
     }
 
-    /// Wakes the supervisor and the surveyor. Never blocks.
+    /// Wakes the supervisor and the client updater. Never blocks.
     pub(super) fn wake_watchers(&self) {
         for watcher in &self.watchers {
             _ = watcher.try_send(());

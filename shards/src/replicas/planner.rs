@@ -60,7 +60,7 @@ impl<'a> PlannerInput<'a> {
     pub fn plan(&self) -> Plan {
         let planner = Planner::new(*self);
         let groups = self.controller.groups().into_iter().skip(1);
-        let of_groups = groups.map(|group| planner.tend(group));
+        let of_groups = groups.map(|group| planner.plan_group(group));
         // Remove failed nodes first. While one is still a voter, group 1 may need every healthy node for its majority.
         let mut leaving: Vec<PeerId> = self.desired().leaving.iter().copied().collect();
         leaving.sort_by_key(|node| self.is_fit(*node));
@@ -165,7 +165,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn tend(&self, group: GroupId) -> Need {
+    fn plan_group(&self, group: GroupId) -> Need {
         let Some(replica_set) = self.desired.groups.get(&group) else {
             if decode_voters(self.input.controller.placement.servers(group)).is_none() {
                 return self.found(group, &ReplicaSet::default());

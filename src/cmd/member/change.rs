@@ -197,8 +197,8 @@ fn check_not_lost(end: &TcpEnd, cluster: &ClusterStatus, id: u64) -> anyhow::Res
 
     let findings = ask_health(end)?.map(|health| health.findings).unwrap_or_default();
     match findings.into_iter().find(|it| it.kind == Kind::LostGroup && it.node == Some(id)) {
-        Some(Finding { sentence, cure, command, .. }) => {
-            bail!("nothing was changed. {sentence} {cure} {}", command.unwrap_or_default())
+        Some(Finding { sentence, fix, command, .. }) => {
+            bail!("nothing was changed. {sentence} {fix} {}", command.unwrap_or_default())
         }
         None => Ok(()),
     }

@@ -45,7 +45,7 @@ pub fn run<T: Send>(seed: u64, main: impl FnOnce() -> T + Send) -> T {
 fn first_thread_of_new_kernel(seed: u64) -> Identity {
     let host = Host::default();
     let process = ProcessId::FIRST;
-    let context = Context::of_first_thread();
+    let context = Context::for_first_thread();
 
     let _sharing = Sharing::begin();
     let mut kernel = Kernel::new(seed, c_library::real_pid());

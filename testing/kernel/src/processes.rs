@@ -24,7 +24,7 @@ impl ProcessId {
         FIRST_SIMULATED_PID + self.0.cast_signed()
     }
 
-    pub(crate) fn of_simulated_pid(pid: pid_t) -> Option<Self> {
+    pub(crate) fn from_simulated_pid(pid: pid_t) -> Option<Self> {
         u32::try_from(pid.checked_sub(FIRST_SIMULATED_PID)?).ok().map(Self)
     }
 }

@@ -6,8 +6,8 @@ mod failures;
 mod limits;
 mod operating;
 mod permission_changes;
+mod permissions;
 mod retries;
-mod rights;
 
 use crate::support::commands::execute;
 use crate::support::processes::Nodes;

@@ -28,8 +28,8 @@ fn shows(port: u16, kind: &str, labels: &str) {
 fn faults_show_in_the_verdict_the_metrics_the_probes_and_info() {
     let (mut nodes, ports) = three_nodes();
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
-    let sound = "All is well: 3 nodes, 2 groups.\nAny one node may be stopped.\n";
-    wait_for(sound, || (health(&nodes, &[]) == (0, sound.to_owned())).then_some(()));
+    let healthy = "All is well: 3 nodes, 2 groups.\nAny one node may be stopped.\n";
+    wait_for(healthy, || (health(&nodes, &[]) == (0, healthy.to_owned())).then_some(()));
     let mut client = nodes.redis(1);
 
     // `oarlock health` fails at once, without waiting for the `dead_node` finding.

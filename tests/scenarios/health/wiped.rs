@@ -107,8 +107,8 @@ impl Site {
             backups.display()
         );
         let restore = format!("restore {} --dir {}", backups.display(), dir.display());
-        let cures = [&restore, "`--with DIR`", "with an empty --backup-dir"];
-        for words in cures.into_iter().chain([cause.as_str()]) {
+        let fixes = [&restore, "`--with DIR`", "with an empty --backup-dir"];
+        for words in fixes.into_iter().chain([cause.as_str()]) {
             assert!(text.contains(words), "`{words}` is missing in: {text}");
         }
         assert!(!text.contains("majority"), "{text}");

@@ -43,15 +43,15 @@ fn the_users_file_is_applied_once_before_any_client_is_served_and_changes_are_lo
 
     (1..=3).for_each(|id| nodes.terminate(id));
     let log = nodes.log(1).text();
-    let deeds = [
+    let actions = [
         "has run `ACL SETUSER admin resetpass (redacted)`",
         "`FLUSHDB` on database 0",
         "`CONFIG SET",
         "asked to add a group",
     ];
-    let counts = deeds.map(|deed| {
+    let counts = actions.map(|action| {
         log.lines()
-            .filter(|line| line.contains("user admin at 127.") && line.contains(deed))
+            .filter(|line| line.contains("user admin at 127.") && line.contains(action))
             .count()
     });
     assert!(

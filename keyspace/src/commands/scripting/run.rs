@@ -96,7 +96,7 @@ pub(super) fn load_library(context: &mut Context<'_>, code: &[u8]) -> CommandRes
 pub(super) fn restore_library(context: &mut Context<'_>, code: &[u8]) -> CommandResult<Library> {
     let steps = match context.data.budget.allowance {
         Allowance::Full | Allowance::Shared => lua::STEPS_MAX,
-        Allowance::Trial | Allowance::Minimal => steps_left(context),
+        Allowance::FastAttempt | Allowance::Minimal => steps_left(context),
     };
     load_within(context, code, steps, lua::STEPS_MAX)
 }
@@ -259,8 +259,9 @@ fn run_and_encode(
         // the script runs again as a slow command. It can then earn extra budget, which may include the memory that it
         // needs.
         let budget = &mut context.data.budget;
-        budget.is_out_of_steps |= budget.allowance == Allowance::Trial && budget.rules.gives_credit;
-        if budget.allowance != Allowance::Trial {
+        budget.is_out_of_steps |=
+            budget.allowance == Allowance::FastAttempt && budget.rules.gives_credit;
+        if budget.allowance != Allowance::FastAttempt {
             context.data.keyspace().long_commands.count_overrun();
         }
     }

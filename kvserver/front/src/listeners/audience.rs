@@ -193,7 +193,7 @@ mod tests {
         keyspace.activity.is_on = true;
         let mut audience = Audience::default();
 
-        for (line, is_news) in [
+        for (line, has_events) in [
             ("SET k v", false),
             ("RPUSH q a", true),
             ("RPUSH q b", false),
@@ -215,7 +215,7 @@ mod tests {
             let op: Op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
             execute(Database::writing(&mut keyspace, 1, None), &[op]);
             audience.report(&mut keyspace);
-            assert_eq!(audience.take_news(), is_news, "{line}");
+            assert_eq!(audience.take_news(), has_events, "{line}");
         }
     }
 }

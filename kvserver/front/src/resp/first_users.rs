@@ -76,11 +76,11 @@ impl FirstUsers {
         // change users.
         users.sort_by_key(|it| it.1 == DEFAULT_USER);
 
-        let mut trial = Keyspace::default();
-        trial.raise_level(Level::HIGHEST);
+        let mut scratch = Keyspace::default();
+        scratch.raise_level(Level::HIGHEST);
         let mut try_out = |op: &Op| {
             oarlock_keyspace::execute(
-                Database::writing(&mut trial, 1, None),
+                Database::writing(&mut scratch, 1, None),
                 std::slice::from_ref(op),
             )
         };

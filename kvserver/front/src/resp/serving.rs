@@ -361,7 +361,7 @@ impl Driver {
         socket.resumes_at = None;
         socket.drop_commands_if_killed();
         self.note_lateness(socket);
-        self.tend_drain(socket);
+        self.advance_drain(socket);
         if socket.is_evicted() {
             return self.serve_evicted(socket);
         }

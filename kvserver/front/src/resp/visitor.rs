@@ -107,7 +107,7 @@ impl Guest {
 
     /// Records `action` in the audit log, with the visitor's user and address.
     #[doc(hidden)]
-    pub fn log_deed(&self, action: &str) {
+    pub fn log_action(&self, action: &str) {
         self.front.audit.record(&self.name, &self.address, action);
     }
 

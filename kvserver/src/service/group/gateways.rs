@@ -80,7 +80,7 @@ impl ServiceRequest {
 
     /// Decodes the arguments of `Kv.Request` or `Kv.LongRequest`. Returns `None` if no front end could have produced
     /// them under these `limits`.
-    pub fn of_call(args: &[u8], limits: SizeLimits) -> Option<Self> {
+    pub fn from_call(args: &[u8], limits: SizeLimits) -> Option<Self> {
         // A decoded operation may take twenty times the memory of its encoding. So count the operations of a long call
         // before allocating them.
         type Outline = (Option<Vouch>, ClientId, u64, u64, Counted<Op>);
@@ -167,7 +167,7 @@ impl GroupClient {
     ///
     /// `done` receives a batch of events and the gateway's `Selection`. The batch may contain events outside that
     /// selection, so the caller must filter it. `done` must not block, and is dropped if no replica replies.
-    pub fn read_news(
+    pub fn read_feed(
         &self,
         question: &[u8],
         (reader, interest): (u64, Interest),

@@ -22,7 +22,7 @@ use oarlock_keyspace::{Batch, Level, Op};
 use oarlock_raft::{PeerId, Term};
 
 use super::feed_reader::FeedReader;
-use super::leader_cache::{Followers, LeaderCache, LeaderHint, Soundness};
+use super::leader_cache::{Followers, LeaderCache, LeaderHint, ReplicaHealth};
 use super::level::known::KnownLevel;
 use super::node::{EndTo, Node};
 use super::pending::PendingRequest;
@@ -90,7 +90,7 @@ pub struct GroupClient {
     context: ClientContext,
     pub(super) leader_cache: Arc<LeaderCache>,
     pub(super) requester: Requester,
-    pub(super) relay: Arc<FeedReader>,
+    pub(super) feed_reader: Arc<FeedReader>,
 }
 
 impl GroupClient {
@@ -104,7 +104,7 @@ impl GroupClient {
     }
 
     /// Starts a client that is tied to the local replica `member`, and always asks that replica who the leader is.
-    pub(super) fn of_member(member: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
+    pub(super) fn for_member(member: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
         let context = ClientContext {
             request_timeout,
             followers: Followers::Redirect,
@@ -126,9 +126,9 @@ impl GroupClient {
         let leader_cache = Arc::new(leader_cache);
         let cache = || Arc::clone(&leader_cache);
         let requester = Requester::start(thread_name, cache(), level, long_work, request_timeout)?;
-        let relay_timeout = (followers == Followers::Redirect).then_some(request_timeout);
-        let relay = FeedReader::new(cache(), listeners, relay_timeout);
-        Ok(Self { context, leader_cache, requester, relay })
+        let feed_timeout = (followers == Followers::Redirect).then_some(request_timeout);
+        let feed_reader = FeedReader::new(cache(), listeners, feed_timeout);
+        Ok(Self { context, leader_cache, requester, feed_reader })
     }
 
     /// What this client shares with those of the other groups.
@@ -138,8 +138,8 @@ impl GroupClient {
 
     /// Sets this node's replica of the group, and whether that replica can be relied on to know the leader. `None`
     /// means that the node has no replica.
-    pub fn set_member(&self, member: Option<(LocalMember, Soundness)>) {
-        let member = member.map(|(LocalMember(node), soundness)| (node, soundness));
+    pub fn set_member(&self, member: Option<(LocalMember, ReplicaHealth)>) {
+        let member = member.map(|(LocalMember(node), replica_health)| (node, replica_health));
         if let Some((node, _)) = &member {
             node.on_new_leader.get_or_init(|| {
                 let attempts = Arc::downgrade(&self.requester.attempts);
@@ -168,9 +168,9 @@ impl GroupClient {
     }
 
     /// Drives the reader of the group's change feed. The owner must call this several times per second.
-    pub fn tend(&self, now: Instant) {
+    pub fn maintain(&self, now: Instant) {
         self.context.pauses.last_end(Instant::now());
-        self.relay.tend(now);
+        self.feed_reader.maintain(now);
     }
 
     /// Executes `ops` atomically and at most once. If they come from several clients, `batch` says which operations
@@ -211,21 +211,21 @@ impl GroupClient {
     /// Calls `done` once this node's listeners (blocked clients, subscribers and tracking clients) have received the
     /// events of every write that the group acknowledged before this call.
     pub fn catch_up(&self, done: CaughtUp) {
-        self.relay.catch_up_with(&self.requester, Box::new(|entry| done(entry.map(drop))));
+        self.feed_reader.catch_up_with(&self.requester, Box::new(|entry| done(entry.map(drop))));
     }
 
-    /// Records whether this node has subscribers or tracking clients, as `tend` does. A later [drain](Self::drain) then
-    /// fetches the group's final events for them, even if `tend` was never called.
+    /// Records whether this node has subscribers or tracking clients, as `maintain` does. A later [drain](Self::drain)
+    /// then fetches the group's final events for them, even if `maintain` was never called.
     #[doc(hidden)]
     pub fn count_subscribers(&self) {
-        self.relay.count_subscribers();
+        self.feed_reader.count_subscribers();
     }
 
     /// Tells the client that its group has been removed from the cluster. The listeners either get the group's last
     /// events, or are told that they have missed some. They get no events after `done` is called. `done` must not
     /// block.
     pub fn drain(&self, done: impl FnOnce() + Send + 'static) {
-        let Some(drain) = self.relay.begin_drain() else { return done() };
+        let Some(drain) = self.feed_reader.begin_drain() else { return done() };
         self.catch_up(Box::new(move |result| {
             drain.end(result.is_ok());
             done();
@@ -236,7 +236,7 @@ impl GroupClient {
     pub fn close(&self) {
         self.requester.close();
         self.leader_cache.set_member(None);
-        self.relay.close();
+        self.feed_reader.close();
     }
 }
 

@@ -13,7 +13,7 @@ use crate::server::tests::{Cluster, steady};
 use crate::{KvExtras, KvOptions, KvServer};
 
 const LONG: Duration = Duration::from_secs(20);
-const TEND_INTERVAL: Duration = Duration::from_millis(200);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The test setup. The node's group 1 is separate from the publishing group, so the node sees an ACL change only when
 /// the test also makes it in group 1.
@@ -112,7 +112,7 @@ fn subscribers_are_disconnected_if_their_node_does_not_get_the_groups_acl_versio
     assert!(scene.publish("lost").is_err());
 
     let began = Instant::now();
-    (0..=10).for_each(|nth| scene.client.tend(began + nth * TEND_INTERVAL));
+    (0..=10).for_each(|nth| scene.client.maintain(began + nth * MAINTENANCE_INTERVAL));
     scene.catch_up().unwrap();
     assert_eq!(scene.next(), "gap");
 
@@ -140,7 +140,7 @@ fn each_of_two_drains_ends_after_the_last_messages_and_none_comes_later() {
 fn subscribers_are_cut_off_if_the_client_is_closed_before_its_drain_has_ended() {
     let scene = Scene::new(LONG);
     scene.publish("first").unwrap();
-    let _unanswered = scene.client.relay.begin_drain().unwrap();
+    let _unanswered = scene.client.feed_reader.begin_drain().unwrap();
     scene.client.close();
     assert_eq!([scene.next(), scene.next()], ["first", "gap"]);
 }
@@ -153,10 +153,10 @@ fn subscribers_wait_for_an_unreachable_group_as_long_as_change_feeds_retain_even
     let began = Instant::now();
 
     let has_gap_at = |time: &Duration| {
-        unreachable.tend(began + *time);
+        unreachable.maintain(began + *time);
         scene.heard.try_recv().is_ok()
     };
-    let gaps: Vec<_> = (0..=600).map(|nth| nth * TEND_INTERVAL).filter(has_gap_at).collect();
+    let gaps: Vec<_> = (0..=600).map(|nth| nth * MAINTENANCE_INTERVAL).filter(has_gap_at).collect();
     assert_eq!(gaps, [60, 120].map(Duration::from_secs));
 }
 
@@ -166,7 +166,7 @@ fn a_process_pause_does_not_count_as_time_in_which_a_group_was_unreachable() {
     let first = scene.node.servers[0].client();
     let unreachable = GroupClient::start(3, first.group().context(), Box::new(|_| None)).unwrap();
 
-    unreachable.tend(Instant::now());
-    unreachable.tend(Instant::now() + Duration::from_secs(3600));
+    unreachable.maintain(Instant::now());
+    unreachable.maintain(Instant::now() + Duration::from_secs(3600));
     assert!(scene.heard.try_recv().is_err());
 }

@@ -347,11 +347,11 @@ fn outcomes_travel_as_the_released_pairs_of_answers() {
     let numbers = Answers::from(read_index.clone());
     assert_eq!(*numbers, [Answer::Integer(9), Answer::Integer(2)]);
     assert_eq!(RequestOutcome::from_answers_to(&Action::AskReadIndex, numbers.clone()), read_index);
-    assert_eq!(RequestOutcome::of_answers(numbers.clone()), RequestOutcome::Answered(numbers));
+    assert_eq!(RequestOutcome::from_answers(numbers.clone()), RequestOutcome::Answered(numbers));
 
     let refusal = Answers::from(RequestOutcome::NotRouted { index: 9 });
     assert_eq!(*refusal, [NOT_ROUTED, Answer::Integer(9)]);
-    assert_eq!(RequestOutcome::of_answers(refusal), RequestOutcome::NotRouted { index: 9 });
+    assert_eq!(RequestOutcome::from_answers(refusal), RequestOutcome::NotRouted { index: 9 });
 
     let handed_back = RequestOutcome::HandedBack(Arc::new(request(vec![put()]).into()));
     let encoded = codec::encode(&request(vec![put()])).unwrap();

@@ -155,7 +155,7 @@ fn requests_of_callers_whose_users_have_changed_replay_as_released() {
     let mut scene = Scene::new();
     let denials =
         |answers: &[String], error| answers.iter().filter(|it| it.contains(error)).count();
-    for (login, change, lost_rights, lost_logins) in [
+    for (login, change, lost_permissions, lost_logins) in [
         (LoginCheck::None, "ACL SETUSER ann off", 0, 0),
         (LoginCheck::None, "ACL SETUSER ann -@write", 3, 0),
         (LoginCheck::None, "ACL SETUSER ann resetkeys", 4, 0),
@@ -172,7 +172,7 @@ fn requests_of_callers_whose_users_have_changed_replay_as_released() {
 
         scene.check(change, "\r\n");
         let answers = send_as(&mut scene, &caller);
-        assert_eq!(denials(&answers, "RightIsGone"), lost_rights, "{change}: {answers:?}");
+        assert_eq!(denials(&answers, "RightIsGone"), lost_permissions, "{change}: {answers:?}");
         assert_eq!(denials(&answers, "LoginIsGone"), lost_logins, "{change}: {answers:?}");
     }
     assert_eq!(scene.digest(), 0x676b_d639);

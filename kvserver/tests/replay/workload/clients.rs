@@ -67,7 +67,7 @@ impl Clients {
                 self.send(store, ops);
             }
             23..=27 => self.watch_and_execute(store),
-            28..=39 if has_batches => self.send_trial(store),
+            28..=39 if has_batches => self.send_fast_attempt(store),
             40..=139 if has_batches => self.send_batch(store),
             _ => {
                 let ops = vec![self.any_op(), self.any_op()];
@@ -150,14 +150,14 @@ impl Clients {
 
     /// Sends a request as a leader does for a clerk: first as a fast attempt with a small work budget. If that attempt
     /// is postponed, the request is logged again with the same sequence number and the full budget.
-    fn send_trial(&mut self, store: &mut Store) {
+    fn send_fast_attempt(&mut self, store: &mut Store) {
         let ops = vec![self.any_op(), self.long_op()];
         let mut request = self.request(ops);
 
-        let mut trial = request.clone();
-        trial.ops.push(Op::Batch(Batch::trial()));
-        trial.stamp(self.stamp());
-        if store.apply(&trial).unwrap()[0].is_postponed() {
+        let mut fast_attempt = request.clone();
+        fast_attempt.ops.push(Op::Batch(Batch::fast_attempt()));
+        fast_attempt.stamp(self.stamp());
+        if store.apply(&fast_attempt).unwrap()[0].is_postponed() {
             request.stamp(self.stamp());
             store.apply(&request).unwrap();
         }

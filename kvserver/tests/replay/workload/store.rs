@@ -80,7 +80,7 @@ impl Store {
         let result = apply(&mut self.machine, self.index);
         if let Some(twin) = &mut self.twin {
             assert_eq!(apply(&mut twin.machine, self.index), result);
-            twin.tend_snapshots(self.index);
+            twin.maintain_snapshots(self.index);
         }
 
         let reply = result.clone().map_or_else(KvReply::Refused, KvReply::Answers);

@@ -74,7 +74,7 @@ pub(crate) fn theatre_4(seed: u64) -> ShardTheatre<Shards> {
 }
 
 pub(crate) fn theatre_5(seed: u64) -> ShardTheatre<StoredShards> {
-    ShardTheatre::of_stored::<
+    ShardTheatre::with_stored_shards::<
         versioned::Server,
         shardgrp::Controller,
         shardgrp::Server,

@@ -44,7 +44,7 @@ impl ShardTheatre<Shards> {
 
 impl ShardTheatre<StoredShards> {
     /// The service of [`stored_shards`](crate::simulated::stored_shards).
-    pub fn of_stored<V, K, S, C>(seed: u64) -> Self
+    pub fn with_stored_shards<V, K, S, C>(seed: u64) -> Self
     where
         V: LabVersionedServer,
         K: LabStoredController,

@@ -20,7 +20,7 @@ use super::blocks::Reader;
 use super::chain::Chain;
 use super::names::{ArchiveFile, folder_of, groups_in, unix_time};
 use crate::backup::bucket::log_objects::Sent;
-use crate::backup::schedule::holding::Holding;
+use crate::backup::schedule::contents::DestinationContents;
 
 /// How long a node waits after a new run has begun before it checks for a gap. During this time, the other nodes can
 /// archive the preceding entries and report that they have done so.
@@ -51,8 +51,8 @@ pub(crate) struct ArchiveReport {
     /// The Unix time of the oldest backup in the node's directory, if that also has recent ones.
     pub(crate) oldest_backup: Option<u64>,
     /// `None` if the node's version does not report this.
-    #[serde(default)]
-    pub(crate) holding: Option<Holding>,
+    #[serde(default, rename = "holding")]
+    pub(crate) contents: Option<DestinationContents>,
     /// For each group, entries that the node's bucket has.
     #[serde(default)]
     pub(in crate::backup) sent: BTreeMap<u64, Sent>,
@@ -154,7 +154,7 @@ impl Runs {
             runs: self.latest.iter().filter_map(|(group, run)| Some((*group, (*run)?))).collect(),
             needs_backup_after: judged.map(|it| it.run.began).chain(self.forked_at).max(),
             oldest_backup: self.oldest_backup,
-            holding: None,
+            contents: None,
             sent: self.sent.clone(),
         }
     }

@@ -1,8 +1,8 @@
 //! Continuous archiving: the committed logs of all groups are stored next to the backups, for point-in-time recovery.
 //!
-//! Each applier passes its entries to a hook (`LogTap`), which queues them, and one thread appends them to the archive.
-//! When archiving is on, the leader timestamps every write, and logs a heartbeat entry (a *tick*) while it is idle. Each
-//! archived log therefore shows up to which time it is complete.
+//! Each applier passes its entries to a hook (`LogHook`), which queues them, and one thread appends them to the
+//! archive. When archiving is on, the leader timestamps every write, and logs a heartbeat entry (a *tick*) while it is
+//! idle. Each archived log therefore shows up to which time it is complete.
 //!
 //! If the archive is a directory, every replica archives each entry that it applies. So nothing has to be handed over
 //! when the leader, the members or the groups change. Nodes that share the directory write separate files, and remove

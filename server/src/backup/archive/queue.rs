@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use oarlock_kvserver::sharding::LogTap;
+use oarlock_kvserver::sharding::LogHook;
 use oarlock_raft::memory;
 use oarlock_storage::Entry;
 use parking_lot::{Condvar, Mutex};
@@ -85,7 +85,7 @@ pub(in crate::backup) fn bytes_of(entry: &Entry) -> u64 {
     ENTRY_OVERHEAD_BYTES + if entry.data.is_mapped() { len / MAPPED_FRACTION } else { len }
 }
 
-impl LogTap for Queue {
+impl LogHook for Queue {
     fn take(&self, group: u64, entries: &[Entry]) {
         let bytes_max = (memory::limit().bytes / MEMORY_FRACTION).min(BYTES_MAX);
         let mut state = self.state.lock();

@@ -21,7 +21,7 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
 /// What the listings have shown.
 #[derive(Debug, Default)]
-pub(in crate::backup) struct Stock {
+pub(in crate::backup) struct BucketListing {
     /// The Unix times of the scheduled backups that have all their chunks, the oldest first.
     pub(in crate::backup) backups: Vec<u64>,
     /// For each group, the time of the oldest backup from which its log continues to the end without a gap.
@@ -75,7 +75,10 @@ impl Inventory {
     }
 
     /// Lists the backups, and the logs of `groups`.
-    pub(in crate::backup) fn take_stock(&mut self, groups: &[u64]) -> Result<Stock, Error> {
+    pub(in crate::backup) fn list_contents(
+        &mut self,
+        groups: &[u64],
+    ) -> Result<BucketListing, Error> {
         self.read_manifests()?;
         let chunks = self.cluster.chunks().objects()?;
         let present: BTreeSet<_> = chunks.iter().map(|it| (digest(&it.name), it.bytes)).collect();
@@ -100,24 +103,26 @@ impl Inventory {
             }
         }
 
-        let mut stock =
-            Stock { backups: whole.iter().map(|(began, _)| *began).collect(), ..Stock::default() };
+        let mut listing = BucketListing {
+            backups: whole.iter().map(|(began, _)| *began).collect(),
+            ..BucketListing::default()
+        };
         for &group in groups {
             let mut ranges = Vec::new();
             for page in Pages::from(&self.cluster.log_of(group), 0) {
                 page?.into_iter().for_each(|it| add_range(&mut ranges, it.first..=it.last));
-                stock.pages += 1;
+                listing.pages += 1;
             }
             let first = ranges.last().map_or(1, |range| *range.start());
             let goes_on = |last: &BTreeMap<u64, u64>| last.get(&group).unwrap_or(&0) + 1 >= first;
             let oldest = whole.iter().find(|(_, last_indexes)| goes_on(last_indexes));
-            stock.logged_since.extend(oldest.map(|(began, _)| (group, *began)));
+            listing.logged_since.extend(oldest.map(|(began, _)| (group, *began)));
         }
-        Ok(stock)
+        Ok(listing)
     }
 
     /// Whether a restore would find that the newest backup, or the head object that names it, is missing. Call
-    /// [`take_stock`](Self::take_stock) first.
+    /// [`list_contents`](Self::list_contents) first.
     ///
     /// Returns `false` if the head cannot be fetched at the moment. That failure must not delay the next backup, which
     /// overwrites the head anyway.

@@ -119,7 +119,7 @@ impl Uploader {
     fn forget_what_others_have_sent(&self, backlogs: &mut BTreeMap<u64, Backlog>) {
         let place = self.cluster.place.to_string();
         for schedule_state in self.rounds.last_ended().schedule_states.into_values() {
-            let is_same_place = schedule_state.archive.holding.is_some_and(|it| it.place == place);
+            let is_same_place = schedule_state.archive.contents.is_some_and(|it| it.place == place);
             for (group, sent) in schedule_state.archive.sent.iter().filter(|_| is_same_place) {
                 if let Some(backlog) =
                     backlogs.get_mut(group).filter(|it| it.mark_at(sent.last) == Some(sent.mark))

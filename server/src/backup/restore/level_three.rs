@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use oarlock_keyspace::eviction::Choice;
 use oarlock_kvserver::resp::Protocol;
-use oarlock_kvserver::sharding::{Key, LogTap as _, Maintenance};
+use oarlock_kvserver::sharding::{Key, LogHook as _, Maintenance};
 use oarlock_kvserver::{
     Batch, Bytes, ClientId, KvMachine, Level, NodeClock, Now, Op, Request, Stamp,
 };

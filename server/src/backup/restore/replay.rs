@@ -286,7 +286,7 @@ pub(super) fn replay_route(
 
     let mut chain = log.chain();
     let entries = log.entries(&mut chain).take_while(|entry| entry.id.index <= last).inspect(tell);
-    let state = Replayed::of_stream(*group, log.history.snapshot.as_ref(), entries, scratch);
+    let state = Replayed::from_stream(*group, log.history.snapshot.as_ref(), entries, scratch);
     let state = state.map_err(|why| Error::Failed(format!("{group}: {why}")))?;
     if state.index() < last {
         let why = chain.obstacle().map_or_else(String::new, |why| format!(" ({why})"));
@@ -337,13 +337,13 @@ fn check_dated(route: Route<'_>, goal: Goal) -> Result<Route<'_>, Error> {
 pub(super) fn warn_of_old_end(end: Option<Moment>, sources: &Sources, observer: &dyn Observer) {
     let now = Moment::from_seconds(unix_time().as_secs());
     let Some(end) = end.filter(|end| end.plus_seconds(UNEVEN_SECONDS_MAX) < now) else { return };
-    let cure = if sources.has_archive_of_one_node() {
+    let fix = if sources.has_archive_of_one_node() {
         "If the cluster has accepted writes since then, other machines have them; give copies of their --backup-dir"
     } else {
         "If the cluster has accepted writes since then, only its nodes have them; give one node's data directory"
     };
     observer.warn(&format!(
-        "cluster {}: this archive ends at {end}, and it is {now}. {cure} to `oarlock restore`, with --with DIR",
+        "cluster {}: this archive ends at {end}, and it is {now}. {fix} to `oarlock restore`, with --with DIR",
         sources.cluster_id
     ));
 }

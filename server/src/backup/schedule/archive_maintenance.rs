@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use oarlock_shards::GroupId;
 
+use super::contents::GOES_ON;
 use super::destination::{CheckContext, Policy};
 use super::directory::BackupDirectory;
-use super::holding::GOES_ON;
 use super::turn::ScheduleState;
 use crate::backup::archive::gaps::{self, GRACE};
 use crate::backup::archive::names::unix_time;

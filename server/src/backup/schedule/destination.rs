@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use oarlock_shards::node::ShardedNode;
 
-use super::holding::Holding;
+use super::contents::DestinationContents;
 use super::turn::ScheduleState;
 use crate::backup::copy::Summary;
 use crate::backup::error::Error;
@@ -49,8 +49,8 @@ pub(super) struct CheckContext<'a> {
 }
 
 impl CheckContext<'_> {
-    pub(super) fn holdings(&self) -> impl Iterator<Item = &Holding> {
-        self.others.values().filter_map(|schedule_state| schedule_state.archive.holding.as_ref())
+    pub(super) fn all_contents(&self) -> impl Iterator<Item = &DestinationContents> {
+        self.others.values().filter_map(|schedule_state| schedule_state.archive.contents.as_ref())
     }
 }
 
@@ -66,7 +66,7 @@ pub(super) trait Destination: Send {
     fn is_usable(&self) -> bool;
 
     /// What the last `look` found, plus the backups made since.
-    fn holding(&self) -> Holding;
+    fn contents(&self) -> DestinationContents;
 
     /// Whether a backup is due, and this node is the one to make it.
     fn is_own_turn(&self, context: &CheckContext<'_>) -> bool;

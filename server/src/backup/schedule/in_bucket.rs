@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::contents::{DestinationContents, GOES_ON, freshest};
 use super::destination::{CheckContext, Destination, Policy};
-use super::holding::{GOES_ON, Holding, freshest};
 use super::turn::{Activity, falls_to, is_clock_outvoted, is_due};
 use crate::backup::archive::gaps::GRACE;
 use crate::backup::archive::queue::Queue;
@@ -42,8 +42,8 @@ pub(super) struct InBucket {
     inventory: Inventory,
     policy: Policy,
     queue: Option<Arc<Queue>>,
-    holding: Holding,
-    /// When the listing behind `holding` ended, and how many pages it had.
+    contents: DestinationContents,
+    /// When the listing behind `contents` ended, and how many pages it had.
     listed: Option<(Instant, u32)>,
     /// Whether this node has made a backup since.
     is_outdated: bool,
@@ -69,13 +69,13 @@ struct Removal {
 
 impl InBucket {
     pub(super) fn new(cluster: ClusterFolder, policy: Policy, queue: Option<Arc<Queue>>) -> Self {
-        let holding = Holding::for_bucket(&cluster.place);
+        let contents = DestinationContents::for_bucket(&cluster.place);
         let inventory = Inventory::new(cluster);
         Self {
             inventory,
             policy,
             queue,
-            holding,
+            contents,
             listed: None,
             is_outdated: false,
             failure: None,
@@ -87,40 +87,41 @@ impl InBucket {
     }
 
     fn compare_clocks(&mut self, context: &CheckContext<'_>) {
-        let sharing = context.holdings().filter(|it| it.has_bucket_of(&self.holding));
+        let sharing = context.all_contents().filter(|it| it.has_bucket_of(&self.contents));
         let clocks: Vec<u64> = sharing.filter_map(|it| it.looked_at).collect();
         self.has_wrong_clock =
             is_clock_outvoted(context.now, &clocks, self.policy.clock_tolerance());
-        self.holding.looked_at = Some(context.now);
+        self.contents.looked_at = Some(context.now);
     }
 
     /// Whether this node is responsible for the next backup, among the nodes that use the same bucket.
     fn is_first(&self, context: &CheckContext<'_>) -> bool {
         let rivals = context.others.iter().filter(|(_, it)| {
             let is_same =
-                it.archive.holding.as_ref().is_some_and(|it| it.has_bucket_of(&self.holding));
+                it.archive.contents.as_ref().is_some_and(|it| it.has_bucket_of(&self.contents));
             is_same || it.activity == Activity::Working
         });
         context.is_ready && falls_to(context.me, rivals.map(|(node, it)| (*node, it.activity)))
     }
 
-    /// The newest backup in `holding`. A backup dated in the future was made with a wrong clock, and must not delay the
-    /// next ones.
-    fn newest_in(&self, holding: &Holding, context: &CheckContext<'_>) -> Option<u64> {
-        holding
+    /// The newest backup in `contents`. A backup dated in the future was made with a wrong clock, and must not delay
+    /// the next ones.
+    fn newest_in(&self, contents: &DestinationContents, context: &CheckContext<'_>) -> Option<u64> {
+        contents
             .backups
             .iter()
             .copied()
             .rfind(|time| *time <= context.now + self.policy.every.as_secs())
     }
 
-    fn needs_backup(&self, holding: &Holding, context: &CheckContext<'_>) -> bool {
-        let newest = self.newest_in(holding, context);
+    fn needs_backup(&self, contents: &DestinationContents, context: &CheckContext<'_>) -> bool {
+        let newest = self.newest_in(contents, context);
         let own_fork = self.queue.as_ref().and_then(|queue| queue.runs.lock().forked_at);
         let forks =
             context.others.values().map(|it| it.archive.needs_backup_after).chain([own_fork]);
-        let has_loss =
-            holding.has_lost_newest || !holding.gaps.is_empty() || forks.max().flatten() >= newest;
+        let has_loss = contents.has_lost_newest
+            || !contents.gaps.is_empty()
+            || forks.max().flatten() >= newest;
         let may_add = self
             .extra_backup_at
             .is_none_or(|at| at.elapsed() >= EXTRA_BACKUP_PAUSE.min(self.policy.every));
@@ -140,8 +141,8 @@ impl InBucket {
             return true;
         }
 
-        let own = self.holding();
-        let known = freshest(&own, context.holdings());
+        let own = self.contents();
+        let known = freshest(&own, context.all_contents());
         let interval = (LISTING_INTERVAL + pages * PAUSE_PER_PAGE).min(self.policy.every);
         let is_old = known.age_seconds.is_none_or(|age| age >= interval.as_secs());
         let is_unsure =
@@ -152,8 +153,8 @@ impl InBucket {
     fn list(&mut self, context: &CheckContext<'_>) -> Result<(), Error> {
         let began = Instant::now();
         let logged = if self.queue.is_some() { &context.groups[..] } else { &[] };
-        let stock = self.inventory.take_stock(logged)?;
-        self.holding.has_lost_newest = self.inventory.has_lost_newest();
+        let listing = self.inventory.list_contents(logged)?;
+        self.contents.has_lost_newest = self.inventory.has_lost_newest();
         if let Some(queue) = &self.queue {
             let mut runs = queue.runs.lock();
             let later =
@@ -162,12 +163,12 @@ impl InBucket {
         }
 
         let lacks_log =
-            |group: &u64| !stock.backups.is_empty() && !stock.logged_since.contains_key(group);
-        self.holding.gaps = logged.iter().copied().filter(lacks_log).collect();
-        self.holding.logs =
-            stock.logged_since.iter().map(|(group, since)| (*group, *since..=GOES_ON)).collect();
-        self.holding.set_backups(&stock.backups);
-        self.listed = Some((Instant::now(), stock.pages));
+            |group: &u64| !listing.backups.is_empty() && !listing.logged_since.contains_key(group);
+        self.contents.gaps = logged.iter().copied().filter(lacks_log).collect();
+        self.contents.logs =
+            listing.logged_since.iter().map(|(group, since)| (*group, *since..=GOES_ON)).collect();
+        self.contents.set_backups(&listing.backups);
+        self.listed = Some((Instant::now(), listing.pages));
         self.is_outdated = false;
         Ok(())
     }
@@ -197,7 +198,7 @@ impl InBucket {
     /// after its detection. The test is whether the newest backup has changed since then. Comparing the time of the
     /// fork with the time of the backup would be unreliable, because they may come from different nodes' clocks.
     fn forget_repaired_fork(&mut self, context: &CheckContext<'_>) {
-        let newest = self.newest_in(freshest(&self.holding(), context.holdings()), context);
+        let newest = self.newest_in(freshest(&self.contents(), context.all_contents()), context);
         let Some((queue, newest)) = self.queue.as_ref().zip(newest) else { return };
         let mut runs = queue.runs.lock();
         if runs.forked_at.is_some() && newest > *self.newest_at_fork.get_or_insert(newest) {
@@ -226,10 +227,10 @@ impl Destination for InBucket {
         if self.must_list(context) {
             self.failure =
                 self.list(context).err().map(|error| (Instant::now(), error.to_string()));
-        } else if self.queue.is_some() && !self.holding.backups.is_empty() {
+        } else if self.queue.is_some() && !self.contents.backups.is_empty() {
             // A group that was added since has its log from the first entry on.
-            for group in context.groups.iter().filter(|group| !self.holding.gaps.contains(group)) {
-                self.holding.logs.entry(*group).or_insert(0..=GOES_ON);
+            for group in context.groups.iter().filter(|group| !self.contents.gaps.contains(group)) {
+                self.contents.logs.entry(*group).or_insert(0..=GOES_ON);
             }
         }
         self.forget_repaired_fork(context);
@@ -243,18 +244,18 @@ impl Destination for InBucket {
         self.failure.is_none() && !self.has_wrong_clock
     }
 
-    fn holding(&self) -> Holding {
+    fn contents(&self) -> DestinationContents {
         let held_since = self.queue.as_ref().and_then(|queue| queue.runs.lock().held_since);
-        Holding {
+        DestinationContents {
             lag_seconds: held_since.map_or(0, |since| since.elapsed().as_secs()),
             age_seconds: self.listed.map(|(at, _)| at.elapsed().as_secs()),
-            ..self.holding.clone()
+            ..self.contents.clone()
         }
     }
 
     fn is_own_turn(&self, context: &CheckContext<'_>) -> bool {
-        let own = self.holding();
-        self.is_first(context) && self.needs_backup(freshest(&own, context.holdings()), context)
+        let own = self.contents();
+        self.is_first(context) && self.needs_backup(freshest(&own, context.all_contents()), context)
     }
 
     fn back_up(
@@ -278,17 +279,20 @@ impl Destination for InBucket {
             self.queue.is_some(),
         )?;
 
-        if !is_due(self.newest_in(&self.holding, context), context.now, self.policy.every.as_secs())
-        {
+        if !is_due(
+            self.newest_in(&self.contents, context),
+            context.now,
+            self.policy.every.as_secs(),
+        ) {
             self.extra_backup_at = Some(Instant::now());
         }
         // Add the new backup to this node's inventory now. The other nodes must learn of it from this node's reports
         // without waiting for the next listing of the bucket.
-        self.holding.backups.push(context.now);
-        self.holding.backup_count += 1;
-        self.holding.has_lost_newest = false;
-        for group in std::mem::take(&mut self.holding.gaps) {
-            self.holding.logs.insert(group, context.now..=GOES_ON);
+        self.contents.backups.push(context.now);
+        self.contents.backup_count += 1;
+        self.contents.has_lost_newest = false;
+        for group in std::mem::take(&mut self.contents.gaps) {
+            self.contents.logs.insert(group, context.now..=GOES_ON);
         }
         self.listed = Some((Instant::now(), 0));
         self.is_outdated = true;

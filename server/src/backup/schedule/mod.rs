@@ -12,14 +12,14 @@
 //! | `scheduler` | the schedule's thread |
 //! | `shared` | the state that this thread shares with the node |
 //! | `others`, `turn` | the other nodes' reports, and which node makes the next backup |
-//! | `holding` | what each destination contains, and what can be restored from all of them together |
+//! | `contents` | what each destination contains, and what can be restored from all of them together |
 //! | `destination`, `on_disk`, `in_bucket` | the two kinds of destination |
 //! | `directory`, `archive_maintenance`, `mounts` | the backups and the archive in a directory |
 
 mod archive_maintenance;
+pub(crate) mod contents;
 mod destination;
 mod directory;
-pub(crate) mod holding;
 mod in_bucket;
 mod mounts;
 mod on_disk;

@@ -11,9 +11,9 @@ use std::time::Duration;
 use oarlock_shards::node::ShardedNode;
 
 use super::archive_maintenance::ArchiveMaintenance;
+use super::contents::DestinationContents;
 use super::destination::{CheckContext, Destination, Policy};
 use super::directory::BackupDirectory;
-use super::holding::Holding;
 use super::turn::{Activity, ScheduleState, falls_to, is_due};
 use crate::backup::copy::{Summary, copy, verify};
 use crate::backup::error::Error;
@@ -30,7 +30,7 @@ pub(super) struct OnDisk {
     policy: Policy,
     verifier: Option<PathBuf>,
     archive: Option<ArchiveMaintenance>,
-    holding: Holding,
+    contents: DestinationContents,
     /// The Unix group that may read the backups, as of the last check.
     admitted: Option<Readers>,
     /// Whether any node's archive cannot continue from the newest backup, for example because of a gap or a rollback.
@@ -50,14 +50,17 @@ impl OnDisk {
         archive: Option<ArchiveMaintenance>,
     ) -> Self {
         let path = std::path::absolute(&directory.dir).unwrap_or_else(|_| directory.dir.clone());
-        let holding = Holding { place: path.display().to_string(), ..Holding::default() };
+        let contents = DestinationContents {
+            place: path.display().to_string(),
+            ..DestinationContents::default()
+        };
         Self {
             directory,
             data,
             policy,
             verifier,
             archive,
-            holding,
+            contents,
             admitted: None,
             has_gap: false,
             extra_backup: None,
@@ -69,8 +72,8 @@ impl OnDisk {
         context.now + self.policy.every.as_secs()
     }
 
-    fn is_recent(&self, holding: &Holding, context: &CheckContext<'_>) -> bool {
-        let newest = holding.backups.iter().rfind(|time| **time <= self.latest(context));
+    fn is_recent(&self, contents: &DestinationContents, context: &CheckContext<'_>) -> bool {
+        let newest = contents.backups.iter().rfind(|time| **time <= self.latest(context));
         !is_due(newest.copied(), context.now, self.policy.every.as_secs())
     }
 
@@ -79,14 +82,14 @@ impl OnDisk {
     /// the two nodes then disagree about which period is the current one.
     fn can_serve(&self, other: &ScheduleState, context: &CheckContext<'_>) -> bool {
         let tolerance = self.policy.clock_tolerance();
-        let looked_at = other.archive.holding.as_ref().and_then(|it| it.looked_at);
+        let looked_at = other.archive.contents.as_ref().and_then(|it| it.looked_at);
         !has_bucket(other) && looked_at.is_none_or(|at| at.abs_diff(context.now) <= tolerance)
     }
 
     fn list_backups(&mut self, latest: u64) {
         let mut times: Vec<_> = self.directory.times(latest).collect();
         times.reverse();
-        self.holding.set_backups(&times);
+        self.contents.set_backups(&times);
     }
 }
 
@@ -105,14 +108,14 @@ impl Destination for OnDisk {
 
         let latest = self.latest(context);
         self.list_backups(latest);
-        self.holding.looked_at = Some(context.now);
-        self.holding.is_beside_data = self.directory.is_beside(&self.data);
+        self.contents.looked_at = Some(context.now);
+        self.contents.is_beside_data = self.directory.is_beside(&self.data);
         let heard = context
             .others
             .values()
             .filter(|it| !has_bucket(it))
             .filter_map(ScheduleState::own_newest);
-        let newest = heard.chain(self.holding.newest()).filter(|time| *time <= latest).max();
+        let newest = heard.chain(self.contents.newest()).filter(|time| *time <= latest).max();
 
         if let Some(archive) = &mut self.archive {
             self.has_gap =
@@ -120,7 +123,7 @@ impl Destination for OnDisk {
             let reserve_bytes =
                 || self.directory.reserve_bytes(&self.data, times_larger(context.node));
             archive.prune(&self.directory, newest.unwrap_or(0), self.policy, reserve_bytes);
-            self.holding.logs = archive.spans(context);
+            self.contents.logs = archive.spans(context);
         } else if newest.is_some() {
             self.directory.leave_trace();
         }
@@ -137,8 +140,8 @@ impl Destination for OnDisk {
         true
     }
 
-    fn holding(&self) -> Holding {
-        self.holding.clone()
+    fn contents(&self) -> DestinationContents {
+        self.contents.clone()
     }
 
     fn is_own_turn(&self, context: &CheckContext<'_>) -> bool {
@@ -155,18 +158,18 @@ impl Destination for OnDisk {
         }
 
         let has_copy = |it: &ScheduleState| {
-            it.archive.holding.as_ref().is_some_and(|it| self.is_recent(it, context))
+            it.archive.contents.as_ref().is_some_and(|it| self.is_recent(it, context))
         };
         // A node that runs an earlier version never makes a second copy. Once it knows of a backup for the current
         // period, this node must not expect it to make another.
         let is_content = |it: &ScheduleState| {
-            it.archive.holding.is_none()
+            it.archive.contents.is_none()
                 && !is_due(it.newest, context.now, self.policy.every.as_secs())
         };
         let candidates = others.clone().filter(|(_, it)| {
             !(has_copy(it) || is_content(it)) || it.activity == Activity::Working
         });
-        !self.is_recent(&self.holding, context)
+        !self.is_recent(&self.contents, context)
             && others.filter(|(_, it)| has_copy(it)).count() < COPIES
             && falls_to(context.me, candidates.map(|(node, it)| (*node, it.activity)))
     }
@@ -189,7 +192,7 @@ impl Destination for OnDisk {
         self.directory.admit_readers_to(&copied.dir);
         incomplete.put_in_place(&copied.dir)?;
 
-        if self.is_recent(&self.holding, context) {
+        if self.is_recent(&self.contents, context) {
             self.extra_backup = Some(context.now);
         }
         self.has_gap = false;
@@ -203,7 +206,7 @@ impl Destination for OnDisk {
 }
 
 fn has_bucket(schedule_state: &ScheduleState) -> bool {
-    schedule_state.archive.holding.as_ref().is_some_and(|holding| holding.is_bucket)
+    schedule_state.archive.contents.as_ref().is_some_and(|contents| contents.is_bucket)
 }
 
 /// Verifies a backup in a separate process. Verification memory-maps the files, and a mapped file on a failing disk

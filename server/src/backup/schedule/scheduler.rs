@@ -11,8 +11,8 @@ use oarlock_rpc::End;
 use oarlock_shards::node::{FIRST, ShardedNode};
 use oarlock_sync::threads::Thread;
 
+use super::contents::{self, freshest};
 use super::destination::{CheckContext, Destination, Policy};
-use super::holding::{self, freshest};
 use super::others::Others;
 use super::shared::Schedule;
 use super::turn::{Activity, ScheduleState, is_due};
@@ -49,7 +49,7 @@ impl Scheduler {
         let me = raft.status().id;
         let stopped = raft.stop_signal();
         let interval = CHECK_INTERVAL.min(self.policy.every / 4);
-        let place = self.destination.holding().place;
+        let place = self.destination.contents().place;
         let every = humantime::format_duration(self.policy.every);
         log::info!("a backup is due every {every}; if this node makes it, it goes to {place}");
 
@@ -121,22 +121,22 @@ impl Scheduler {
 
     /// Publishes what this node's destination contains, and what the cluster can restore.
     fn publish(&mut self, context: &CheckContext<'_>) {
-        let mut own = self.destination.holding();
+        let mut own = self.destination.contents();
         let lag = self.schedule.archive.as_ref().map_or(0, |queue| queue.lag().as_secs());
         own.lag_seconds = own.lag_seconds.max(lag);
         let heard = context
             .others
             .iter()
-            .filter_map(|(node, it)| Some((*node, it.archive.holding.as_ref()?)));
-        let holdings: BTreeMap<_, _> = heard.chain([(context.me, &own)]).collect();
-        let restorable = holding::restorable(&holdings, &context.groups, context.now);
-        let gaps = freshest(&own, context.holdings()).gaps.clone();
+            .filter_map(|(node, it)| Some((*node, it.archive.contents.as_ref()?)));
+        let all_contents: BTreeMap<_, _> = heard.chain([(context.me, &own)]).collect();
+        let restorable = contents::restorable(&all_contents, &context.groups, context.now);
+        let gaps = freshest(&own, context.all_contents()).gaps.clone();
 
         // Nodes of earlier versions report only the newest backup that they know of.
         let of_earlier = context
             .others
             .values()
-            .filter(|it| it.archive.holding.is_none())
+            .filter(|it| it.archive.contents.is_none())
             .filter_map(|it| it.newest);
         let every = self.policy.every.as_secs();
         let times = restorable.places.iter().filter_map(|place| place.newest).chain(of_earlier);
@@ -155,7 +155,7 @@ impl Scheduler {
         if is_served && self.failed_at.take_if(is_over).is_some() {
             state.reported.error = None;
         }
-        state.holding = Some(own);
+        state.contents = Some(own);
         state.bucket_gaps = gaps;
         state.restorable = Some(restorable);
     }

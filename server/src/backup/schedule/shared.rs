@@ -7,7 +7,7 @@ use oarlock_bucket::Bucket;
 use oarlock_shards::node::ShardedNode;
 use parking_lot::{Condvar, Mutex};
 
-use super::holding::Holding;
+use super::contents::DestinationContents;
 use super::turn::{Activity, ScheduleState};
 use crate::backup::archive::gaps::ArchiveReport;
 use crate::backup::archive::queue::Queue;
@@ -43,7 +43,7 @@ pub(super) struct State {
     /// If the thread has not announced its next activity by this time, it is considered hung.
     expected_by: Instant,
     /// What the thread's last check has found.
-    pub(super) holding: Option<Holding>,
+    pub(super) contents: Option<DestinationContents>,
     pub(super) restorable: Option<Restorable>,
     pub(super) place_error: Option<String>,
     pub(super) bucket_gaps: Vec<u64>,
@@ -59,7 +59,7 @@ impl Schedule {
             expected_by: Instant::now() + CHECK_TIME_MAX,
             // Report the bucket's address from the start. The other nodes must know which bucket this node uses before
             // they receive its reports of what it has uploaded there.
-            holding: bucket.as_ref().map(Holding::for_bucket),
+            contents: bucket.as_ref().map(DestinationContents::for_bucket),
             restorable: None,
             place_error: None,
             bucket_gaps: Vec::new(),
@@ -77,7 +77,7 @@ impl Schedule {
     pub(crate) fn archive_report(&self) -> ArchiveReport {
         let mut report =
             self.archive.as_ref().map(|queue| queue.runs.lock().report()).unwrap_or_default();
-        report.holding.clone_from(&self.state.lock().holding);
+        report.contents.clone_from(&self.state.lock().contents);
         report
     }
 

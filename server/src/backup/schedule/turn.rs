@@ -8,7 +8,7 @@
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
-use super::holding::Holding;
+use super::contents::DestinationContents;
 use crate::backup::archive::gaps::ArchiveReport;
 
 /// The state of a node's backup schedule, as it is reported to the other nodes.
@@ -31,7 +31,7 @@ impl ScheduleState {
     /// The time of the newest backup in the node's own destination. A node of an earlier version does not report that,
     /// so the newest backup that it knows of is used instead.
     pub(super) fn own_newest(&self) -> Option<u64> {
-        self.archive.holding.as_ref().map_or(self.newest, Holding::newest)
+        self.archive.contents.as_ref().map_or(self.newest, DestinationContents::newest)
     }
 }
 

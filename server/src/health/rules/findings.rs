@@ -124,7 +124,7 @@ fn faults_of_member(
         State::Full => Some(Kind::FullDisk),
         State::CutOff => Some(Kind::CutOff),
         State::Lagging => Some(Kind::LaggingMember),
-        State::Missing | State::Stopping | State::Unknown | State::Sound | State::Copying => None,
+        State::Missing | State::Stopping | State::Unknown | State::Healthy | State::Copying => None,
     };
 
     let report = view.report(member.node).and_then(|report| report.members.get(&group.id));
@@ -170,8 +170,9 @@ impl Fault<'_> {
         let has = if is_plural { "have" } else { "has" };
         let subject = capitalized(&self.groups());
         let keys = self.keys();
-        let absent = self
-            .nodes_where(|it| !matches!(it.state, State::Sound | State::Unknown | State::Copying));
+        let absent = self.nodes_where(|it| {
+            !matches!(it.state, State::Healthy | State::Unknown | State::Copying)
+        });
 
         let is_needed = self.affected.iter().any(|group| group.is_needed());
         let loss =
@@ -216,7 +217,7 @@ impl Fault<'_> {
             .with_command("oarlock member list"),
         };
         if kind == Kind::LostMajority {
-            finding.cure.insert_str(
+            finding.fix.insert_str(
                 0,
                 "If those nodes run, check the network, and that all have the same --secret-file. ",
             );
@@ -233,9 +234,9 @@ impl Fault<'_> {
             "A membership change{} has not completed within a minute. It concerns {changing}.",
             self.in_groups()
         );
-        let cure = "A new node may still be catching up. Otherwise repeat the `oarlock member` \
+        let fix = "A new node may still be catching up. Otherwise repeat the `oarlock member` \
                     command that began the change, or withdraw a new node:";
-        Finding::new(Kind::StuckChange, sentence, cure).with_command("oarlock member remove ID")
+        Finding::new(Kind::StuckChange, sentence, fix).with_command("oarlock member remove ID")
     }
 
     fn disagreement(&self) -> Finding {
@@ -272,7 +273,7 @@ impl Fault<'_> {
             count => format!("{count} damaged files, among them"),
         };
         let sentence = format!("Node {node} has {count}: {}.", files.first().unwrap_or(&""));
-        let finding = |cure| Finding::new(Kind::DamagedFile, sentence, cure);
+        let finding = |fix| Finding::new(Kind::DamagedFile, sentence, fix);
 
         let has_other_voter = |group: &&Group| {
             group.members.iter().any(|it| it.node != node && it.role != MemberRole::Learner)
@@ -291,7 +292,7 @@ impl Fault<'_> {
     /// Appends advice on how to replace `node`, which is still running.
     fn replacing(&self, mut finding: Finding, node: u64) -> Finding {
         if self.view.has_member_list && self.has_leaders() && !self.may_stop.contains(&node) {
-            finding.cure.push_str(
+            finding.fix.push_str(
                 " Do not stop it yet, because there is no healthy majority without it. Take a backup. Then repair \
                  the other nodes, or list and start additional ones, until it may be stopped. If it stops by itself, \
                  start it again with its directory.",
@@ -306,16 +307,16 @@ impl Fault<'_> {
         let seconds = self.view.silence(node).as_secs();
         let me = self.view.me;
         let replicas = placement::fate_of_replicas(self.view, self.all_groups, node);
-        let cure = &format!(
+        let fix = &format!(
             "Start it. If it runs, give both nodes the same --secret-file, or fix the network; their logs \
              say which.{replicas}"
         );
         let summary = format!("Node {node} has not answered node {me} for {seconds} s.");
-        let dead = Finding::new(Kind::DeadNode, summary, cure);
+        let dead = Finding::new(Kind::DeadNode, summary, fix);
         let unlisted = listing::advice_for_unlisted(self.view, self.all_groups, node);
         let displaced = listing::advice_for_displaced(self.view, node, self.has_leaders());
-        if let Some(cure) = displaced.or(unlisted.filter(|_| self.has_leaders())) {
-            return Finding { cure, ..dead };
+        if let Some(fix) = displaced.or(unlisted.filter(|_| self.has_leaders())) {
+            return Finding { fix, ..dead };
         }
         let verb = format!(
             " If it is permanently lost, shrink the cluster with `oarlock member remove {node}`; or start"
@@ -326,15 +327,15 @@ impl Fault<'_> {
     fn node_finding(&self, kind: Kind, node: u64) -> Finding {
         let in_groups = self.in_groups();
         let groups = self.groups();
-        let finding = |predicate: String, cure: &str| {
-            Finding::new(kind, format!("Node {node} {predicate}."), cure)
+        let finding = |predicate: String, fix: &str| {
+            Finding::new(kind, format!("Node {node} {predicate}."), fix)
         };
         match kind {
             Kind::DeadNode => self.dead_node(node),
             Kind::DivergedReplica => {
                 let predicate = format!("has data that differs from the majority's{in_groups}");
-                let cure = "It does not become leader, and does not send its data to other nodes. Replace it.";
-                self.replacing(finding(predicate, cure), node)
+                let fix = "It does not become leader, and does not send its data to other nodes. Replace it.";
+                self.replacing(finding(predicate, fix), node)
             }
             Kind::DamagedFile => self.damaged_file(node),
             Kind::LostNode => {
@@ -409,7 +410,7 @@ impl Fault<'_> {
         let statuses = self.affected.iter().filter_map(|group| self.view.status(node, group.id));
         let mut unled = statuses.filter(|status| status.leader.is_none());
         match unled.find_map(|status| status.trouble.as_deref()) {
-            Some(advice) if !self.has_leaders() => Finding { cure: capitalized(advice), ..finding },
+            Some(advice) if !self.has_leaders() => Finding { fix: capitalized(advice), ..finding },
             _ if self.view.has_member_list => {
                 self.with_replacement(finding, node, "If this lasts, stop it, and start")
             }
@@ -422,19 +423,19 @@ impl Fault<'_> {
     /// A replacement needs a leader in every affected group. If one is missing and the finding already has other
     /// advice, the finding is returned unchanged.
     fn with_replacement(&self, mut finding: Finding, node: u64, verb: &str) -> Finding {
-        if !self.has_leaders() && !finding.cure.is_empty() {
+        if !self.has_leaders() && !finding.fix.is_empty() {
             return finding;
         }
         if self.view.has_member_list {
             let rest =
                 " a node with an empty directory at its address, which then takes its place.";
-            finding.cure.extend([verb, rest]);
+            finding.fix.extend([verb, rest]);
             return finding;
         }
 
         let new = self.unused_id;
         let rest = format!(" a node {new} with an empty directory and --join, and then:");
-        finding.cure.extend([verb, &rest]);
+        finding.fix.extend([verb, &rest]);
         finding.with_command(format!("oarlock member replace {node} {new}=HOST:PORT/HOST:PORT"))
     }
 
@@ -482,9 +483,9 @@ fn not_a_member(view: &ClusterView) -> Finding {
     let me = view.me;
     let sentence = format!("Node {me} is not a member of a cluster.");
     let finding = if view.has_member_list {
-        let cure =
+        let fix =
             "The leader adds it if --members names it. The node's log says what it waits for.";
-        Finding::new(Kind::NotAMember, sentence, cure)
+        Finding::new(Kind::NotAMember, sentence, fix)
     } else {
         Finding::new(Kind::NotAMember, sentence, "If it is new, add it at any member:")
             .with_command(format!("oarlock member add {me}=HOST:PORT/HOST:PORT"))

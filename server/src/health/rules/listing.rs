@@ -62,18 +62,18 @@ fn foreign_nodes(view: &ClusterView) -> Option<Finding> {
     let sentence = format!(
         "A listed node belongs to another cluster, at {addresses}. Its clients see other data."
     );
-    let cure = "Remove it from the member list; or stop it, and start it with an empty directory, so that it joins \
+    let fix = "Remove it from the member list; or stop it, and start it with an empty directory, so that it joins \
          this cluster. Restore a backup on one machine only.";
-    (!addresses.is_empty()).then(|| Finding::new(Kind::ForeignNode, sentence, cure))
+    (!addresses.is_empty()).then(|| Finding::new(Kind::ForeignNode, sentence, fix))
 }
 
 fn too_few_voters(view: &ClusterView, groups: &[Group]) -> Option<Finding> {
     let expected = expected(view)?;
     let voters = voters(groups);
     let sentence = format!("The cluster has only {voters} of the {expected} expected voters.");
-    let cure = "Start the other listed nodes with empty directories. They join automatically, or their logs say what \
+    let fix = "Start the other listed nodes with empty directories. They join automatically, or their logs say what \
          they wait for.";
-    (1..expected).contains(&voters).then(|| Finding::new(Kind::TooFewVoters, sentence, cure))
+    (1..expected).contains(&voters).then(|| Finding::new(Kind::TooFewVoters, sentence, fix))
 }
 
 fn listings(view: &ClusterView) -> impl Iterator<Item = &Listing> {

@@ -28,8 +28,8 @@ pub(super) fn findings(view: &ClusterView, groups: &[Group]) -> Vec<Finding> {
             _ => (format!("The data of {}", listed("group", &ids)), "a group's share of maxmemory"),
         };
         let sentence = format!("{data} takes more than {extent}{bound} ({limit} bytes): {effect}.");
-        let cure = "Delete keys, or raise the limit with CONFIG SET maxmemory.";
-        (!ids.is_empty()).then(|| Finding { groups: ids, ..Finding::new(kind, sentence, cure) })
+        let fix = "Delete keys, or raise the limit with CONFIG SET maxmemory.";
+        (!ids.is_empty()).then(|| Finding { groups: ids, ..Finding::new(kind, sentence, fix) })
     };
     let reached = finding(Kind::MaxmemoryReached, &full, "", "writes that add to it are refused");
     let reached = reached.map(|finding| Finding { severity: Severity::Critical, ..finding });

@@ -66,7 +66,7 @@ fn name_machine(finding: &mut Finding, view: &ClusterView) {
     if let Some(address) =
         of_clients.or_else(|| listings().find_map(|member| member.peer_addr.as_ref()))
     {
-        finding.cure = format!("Node {node} is at {address}. {}", finding.cure);
+        finding.fix = format!("Node {node} is at {address}. {}", finding.fix);
     }
 }
 
@@ -168,7 +168,7 @@ fn state(
     } else if lacks_leader {
         State::Unknown
     } else {
-        State::Sound
+        State::Healthy
     }
 }
 
@@ -208,8 +208,8 @@ fn nodes(view: &ClusterView, groups: &[Group]) -> Vec<Node> {
     states.into_iter().map(node).collect()
 }
 
-fn unsound_among(nodes: &[Node]) -> Vec<u64> {
-    nodes.iter().filter(|node| node.state != State::Sound).map(|node| node.id).collect()
+fn unhealthy_among(nodes: &[Node]) -> Vec<u64> {
+    nodes.iter().filter(|node| node.state != State::Healthy).map(|node| node.id).collect()
 }
 
 fn summary(findings: &[Finding], nodes: &[Node], groups: &[Group]) -> String {
@@ -217,7 +217,7 @@ fn summary(findings: &[Finding], nodes: &[Node], groups: &[Group]) -> String {
         1 => format!("1 {noun}"),
         _ => format!("{count} {noun}s"),
     };
-    let unsound = unsound_among(nodes);
+    let unhealthy = unhealthy_among(nodes);
     let is_outage = |it: &&Finding| it.severity == Severity::Critical && !it.kind.is_damage();
     let (expired, outages): (Vec<_>, Vec<_>) =
         findings.iter().filter(is_outage).partition(|it| it.kind == Kind::CertificateExpired);
@@ -228,8 +228,8 @@ fn summary(findings: &[Finding], nodes: &[Node], groups: &[Group]) -> String {
         format!("Clients cannot connect to {} with TLS.", listed("node", &nodes))
     } else if findings.iter().any(|finding| finding.kind.is_damage()) {
         "All keys are served, but not every copy of them is sound.".to_owned()
-    } else if findings.is_empty() && !unsound.is_empty() {
-        format!("All keys are served, but the state of {} is unclear.", listed("node", &unsound))
+    } else if findings.is_empty() && !unhealthy.is_empty() {
+        format!("All keys are served, but the state of {} is unclear.", listed("node", &unhealthy))
     } else if findings.is_empty() {
         let nodes = counted(nodes.len(), "node");
         format!("All is well: {nodes}, {}.", counted(groups.len(), "group"))
@@ -247,7 +247,7 @@ fn verdict(view: &ClusterView, nodes: &[Node], groups: &[Group]) -> Verdict {
     };
     let does_without = |group: &Group, node: u64| {
         let stays = |member: &Member| {
-            member.state == State::Sound && member.node != node && !is_damaged(member.node)
+            member.state == State::Healthy && member.node != node && !is_damaged(member.node)
         };
         let could_lead = |leader: &Member| {
             let follows = |it: &Member| stays(it) && !view.is_link_cut(leader.node, it.node);
@@ -268,22 +268,22 @@ fn verdict(view: &ClusterView, nodes: &[Node], groups: &[Group]) -> Verdict {
     };
 
     let may_stop_one_more = needed.is_empty() && !nodes.is_empty();
-    let is_unsound = |node: &&Node| node.state != State::Sound || is_damaged(node.id);
-    let unsound: Vec<u64> = nodes.iter().filter(is_unsound).map(|node| node.id).collect();
+    let is_unhealthy = |node: &&Node| node.state != State::Healthy || is_damaged(node.id);
+    let unhealthy: Vec<u64> = nodes.iter().filter(is_unhealthy).map(|node| node.id).collect();
     let mut pairs = nodes.iter().flat_map(|one| nodes.iter().map(|other| (one.id, other.id)));
     let why = if groups.iter().any(|group| group.leader.is_none()) {
         "a group has no leader".to_owned()
-    } else if unsound.is_empty() && !cannot_start.is_empty() {
+    } else if unhealthy.is_empty() && !cannot_start.is_empty() {
         format!(
             "{} could not serve again with the present files for TLS",
             listed("node", &cannot_start)
         )
     } else if let Some((one, other)) = pairs.find(|&(one, other)| view.is_link_cut(one, other)) {
         format!("nodes {one} and {other} cannot reach each other")
-    } else if unsound.is_empty() {
+    } else if unhealthy.is_empty() {
         "it takes three voters to do without one".to_owned()
     } else {
-        format!("a majority would be lost, since it cannot count on {}", listed("node", &unsound))
+        format!("a majority would be lost, since it cannot count on {}", listed("node", &unhealthy))
     };
     let sentence = match running(&spare).as_slice() {
         _ if may_stop_one_more => "Any one node may be stopped.".to_owned(),
@@ -337,17 +337,17 @@ fn readiness(view: &ClusterView, groups: &[Group]) -> Readiness {
     };
 
     let counts =
-        |member: &Member| member.state == State::Sound && member.role != MemberRole::Learner;
-    let is_sound_voter = obstacle.is_none() && own_members().all(counts);
+        |member: &Member| member.state == State::Healthy && member.role != MemberRole::Learner;
+    let is_healthy_voter = obstacle.is_none() && own_members().all(counts);
     let predicate = match &obstacle {
         Some(obstacle) => obstacle,
-        None if is_sound_voter => "is ready",
+        None if is_healthy_voter => "is ready",
         None => {
             "is ready for clients, but does not count towards the majority of each of its groups"
         }
     };
     let sentence = format!("Node {me} {predicate}.");
-    Readiness { is_ready: obstacle.is_none(), is_sound_voter, sentence }
+    Readiness { is_ready: obstacle.is_none(), is_healthy_voter, sentence }
 }
 
 /// Whether a group has a leader that this node has not reached for longer than an election takes.

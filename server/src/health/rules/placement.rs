@@ -49,10 +49,10 @@ pub(super) fn ownerless_slots(view: &ClusterView) -> Option<Finding> {
         ranges.join(" "),
         listed("group", &groups)
     );
-    let cure = "No key is lost. The migration resumes automatically once group 1, the old group and the new group \
+    let fix = "No key is lost. The migration resumes automatically once group 1, the old group and the new group \
          have leaders that reach each other. To see the leaders:";
     let finding =
-        Finding::new(Kind::OwnerlessSlots, sentence, cure).with_command("oarlock group list");
+        Finding::new(Kind::OwnerlessSlots, sentence, fix).with_command("oarlock group list");
     Some(Finding { severity: Severity::Critical, groups, ..finding })
 }
 
@@ -62,17 +62,17 @@ pub(super) fn stuck_move(view: &ClusterView) -> Option<Finding> {
     let finding = if let Some(reconciliation) =
         view.reconciliation.as_ref().filter(|it| it.overview.is_withdrawing)
     {
-        let cure = "The migration resumes automatically once its groups have leaders. To see its progress:";
-        Finding::new(Kind::StuckMove, sentence + &waits(reconciliation), cure)
+        let fix = "The migration resumes automatically once its groups have leaders. To see its progress:";
+        Finding::new(Kind::StuckMove, sentence + &waits(reconciliation), fix)
             .with_command("oarlock group list")
     } else if let Some(reconciliation) = &view.reconciliation {
-        let cure = "Slots with much data take long, and `oarlock group list` shows their progress. To withdraw the \
+        let fix = "Slots with much data take long, and `oarlock group list` shows their progress. To withdraw the \
              change:";
-        Finding::new(Kind::StuckMove, sentence + &waits(reconciliation), cure)
+        Finding::new(Kind::StuckMove, sentence + &waits(reconciliation), fix)
             .with_command("oarlock group cancel")
     } else {
-        let cure = "Slots with much data take long. A move also waits while a group has no leader:";
-        Finding::new(Kind::StuckMove, sentence + ".", cure).with_command("oarlock group list")
+        let fix = "Slots with much data take long. A move also waits while a group has no leader:";
+        Finding::new(Kind::StuckMove, sentence + ".", fix).with_command("oarlock group list")
     };
     (view.move_stalled_for >= STUCK_AFTER).then_some(finding)
 }
@@ -93,7 +93,7 @@ pub(super) fn stuck_replicas(view: &ClusterView, groups: &[Group]) -> Option<Fin
     let seconds = reconciliation.unchanged_for.as_secs();
     let sentence =
         format!("A change of replicas has not advanced for {seconds} s{}", waits(reconciliation));
-    let (cure, command) = if is_draining {
+    let (fix, command) = if is_draining {
         (
             "It resumes automatically once that is fixed. To keep the leaving nodes:",
             "oarlock group cancel",
@@ -101,7 +101,7 @@ pub(super) fn stuck_replicas(view: &ClusterView, groups: &[Group]) -> Option<Fin
     } else {
         ("It resumes automatically once that is fixed. To see its progress:", "oarlock group list")
     };
-    Some(Finding::new(Kind::StuckChange, sentence, cure).with_command(command))
+    Some(Finding::new(Kind::StuckChange, sentence, fix).with_command(command))
 }
 
 /// Returns a finding for each node that runs without `--zone` while other nodes have a zone. Such a node may physically
@@ -118,8 +118,8 @@ pub(super) fn missing_zones(view: &ClusterView) -> Vec<Finding> {
             "Node {node} has no zone, although other nodes have one: it may get a replica of a group that already \
              has one in the same real zone."
         );
-        let cure = "Start it again with --zone.";
-        Finding { node: Some(node), ..Finding::new(Kind::MissingZone, sentence, cure) }
+        let fix = "Start it again with --zone.";
+        Finding { node: Some(node), ..Finding::new(Kind::MissingZone, sentence, fix) }
     };
     view.nodes.keys().copied().filter(lacks_zone).map(finding).collect()
 }

@@ -86,7 +86,7 @@ fn ready_nodes(view: &ClusterView) -> Vec<u64> {
 fn a_healthy_cluster_needs_three_nodes_before_one_may_be_stopped() {
     let health = assess(&cluster(&[&[1, 2, 3], &[2, 1, 3]]));
     assert_eq!(health.summary, "All is well: 3 nodes, 2 groups.");
-    assert!(health.verdict.may_stop_one_more && health.readiness.is_sound_voter);
+    assert!(health.verdict.may_stop_one_more && health.readiness.is_healthy_voter);
 
     let health = assess(&cluster(&[&[1, 2]]));
     assert!(health.findings.is_empty() && health.verdict.may_stop.is_empty());
@@ -142,7 +142,7 @@ fn a_member_that_lost_its_data_is_ready_for_clients_but_is_not_a_healthy_voter()
     assert_eq!(kinds(&view), [(Kind::LostGroup, Some(3))]);
     assert_eq!(assess(&view).verdict.may_stop, [3]);
     assert_eq!(ready_nodes(&view), [1, 2, 3]);
-    assert!(!assess(&ClusterView { me: 3, ..view.clone() }).readiness.is_sound_voter);
+    assert!(!assess(&ClusterView { me: 3, ..view.clone() }).readiness.is_healthy_voter);
 
     member(&mut view, 3, 1).trouble = Some("lost".to_owned());
     assert_eq!(kinds(&view), [(Kind::LostNode, Some(3))]);
@@ -191,24 +191,24 @@ fn a_node_counts_as_cut_off_neither_in_an_election_nor_while_a_group_has_no_lead
 
 #[test]
 fn a_node_that_is_cut_off_lags_or_stops_is_not_ready() {
-    let sound = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    let healthy = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
 
-    let mut view = sound.clone();
+    let mut view = healthy.clone();
     member(&mut view, 2, 2).leader = None;
     assert_eq!((kinds(&view), ready_nodes(&view)), (vec![], vec![1, 3]));
     view.trends.get_mut(&2).unwrap().leaderless_for.insert(2, CUT_OFF_AFTER);
     assert_eq!(kinds(&view), [(Kind::CutOff, Some(2))]);
 
-    let mut view = sound.clone();
+    let mut view = healthy.clone();
     member(&mut view, 3, 2).last_applied = 89;
     assert_eq!(kinds(&view), [(Kind::LaggingMember, Some(3))]);
     assert_eq!(ready_nodes(&view), [1, 2]);
 
-    let mut view = sound.clone();
+    let mut view = healthy.clone();
     report(&mut view, 1).is_stopping = true;
     assert_eq!((ready_nodes(&view), assess(&view).verdict.may_stop), (vec![2, 3], vec![1]));
 
-    let mut view = sound;
+    let mut view = healthy;
     view.nodes.insert(1, Contact::Silent(LONG));
     assert_eq!(ready_nodes(&view), [0_u64; 0]);
 }
@@ -262,11 +262,11 @@ fn the_advice_for_each_dead_node_is_removal_or_a_distinct_replacement_id() {
 
     let findings = assess(&view).findings;
     for (finding, (node, new)) in findings.iter().zip([(4, 9), (5, 10)]) {
-        let Finding { cure, command, .. } = finding;
+        let Finding { fix, command, .. } = finding;
         let expected = format!("oarlock member replace {node} {new}=HOST:PORT/HOST:PORT");
         assert_eq!(*command, Some(expected));
-        assert!(cure.contains(&format!("a node {new} ")), "{cure}");
-        assert!(cure.contains(&format!("`oarlock member remove {node}`")), "{cure}");
+        assert!(fix.contains(&format!("a node {new} ")), "{fix}");
+        assert!(fix.contains(&format!("`oarlock member remove {node}`")), "{fix}");
     }
     assert_eq!(findings.len(), 2);
 }
@@ -307,17 +307,17 @@ fn a_listed_node_of_another_cluster_and_a_lack_of_voters_are_found() {
 
 #[test]
 fn a_dead_node_that_no_node_lists_need_not_be_started() {
-    let cure_with = |listings: [Listing; 3]| {
+    let fix_with = |listings: [Listing; 3]| {
         let mut view = cluster(&[&[1, 2, 3, 4]]);
         view.nodes.insert(4, Contact::Silent(LONG));
         for (node, listing) in (1..).zip(listings) {
             report(&mut view, node).listing = Some(listing);
         }
-        assess(&view).findings[0].cure.clone()
+        assess(&view).findings[0].fix.clone()
     };
-    assert!(cure_with([3, 3, 3].map(|it| listing(it, 3))).contains("the leader removes it"));
-    assert!(cure_with([3, 3, 3].map(|it| listing(it, 4))).contains("stays a member"));
-    assert!(cure_with([3, 3, 4].map(|it| listing(it, 3))).contains("Start it"));
+    assert!(fix_with([3, 3, 3].map(|it| listing(it, 3))).contains("the leader removes it"));
+    assert!(fix_with([3, 3, 3].map(|it| listing(it, 4))).contains("stays a member"));
+    assert!(fix_with([3, 3, 4].map(|it| listing(it, 3))).contains("Start it"));
 }
 
 #[test]
@@ -327,8 +327,8 @@ fn a_dead_node_at_whose_address_a_new_one_answers_is_not_to_be_started() {
     for node in [1, 2, 4] {
         member(&mut view, node, 1).members[3].peer_addr = Some("m3:1".to_owned());
     }
-    let cure = &assess(&view).findings[0].cure;
-    assert!(cure.contains("with an empty directory, as node 4"), "{cure}");
+    let fix = &assess(&view).findings[0].fix;
+    assert!(fix.contains("with an empty directory, as node 4"), "{fix}");
 }
 
 /// Four nodes at level 2. Group 2 is wanted on the nodes 2 to 4, and has these `members`.
@@ -371,17 +371,17 @@ fn the_findings_say_what_the_controller_does_about_lost_and_dead_replicas() {
     let mut view = placed(&[2, 3, 4]);
     member(&mut view, 3, 2).trouble = Some("lost".to_owned());
     let lost = &assess(&view).findings[0];
-    assert!(lost.cure.contains("being rebuilt") && lost.command.is_none(), "{lost:?}");
+    assert!(lost.fix.contains("being rebuilt") && lost.command.is_none(), "{lost:?}");
 
-    let cure_with = |silent: &[u64], silence| {
+    let fix_with = |silent: &[u64], silence| {
         let mut view = placed(&[2, 3, 4]);
         view.nodes.extend(silent.iter().map(|node| (*node, Contact::Silent(silence))));
-        assess(&view).findings[0].cure.clone()
+        assess(&view).findings[0].fix.clone()
     };
-    assert!(cure_with(&[4], LONG).contains("once it has been unreachable for 5m."));
-    assert!(cure_with(&[4], 3 * LONG).contains("are being rebuilt"));
-    assert!(cure_with(&[3, 4], LONG).contains("No other node is free"));
-    assert!(cure_with(&[2, 3, 4], LONG).contains("--secret-file. Bring those nodes back"));
+    assert!(fix_with(&[4], LONG).contains("once it has been unreachable for 5m."));
+    assert!(fix_with(&[4], 3 * LONG).contains("are being rebuilt"));
+    assert!(fix_with(&[3, 4], LONG).contains("No other node is free"));
+    assert!(fix_with(&[2, 3, 4], LONG).contains("--secret-file. Bring those nodes back"));
 }
 
 #[test]
@@ -508,9 +508,9 @@ fn no_finding_advises_stopping_a_node_that_the_verdict_says_must_run() {
 
         let health = assess(&view);
         assert_eq!(health.findings.len(), damaged.len());
-        for Finding { node, cure, .. } in health.findings {
+        for Finding { node, fix, .. } in health.findings {
             assert_eq!(health.verdict.may_stop.contains(&node.unwrap()), may_stop);
-            assert_eq!(cure.contains("Stop it"), may_stop, "{cure}");
+            assert_eq!(fix.contains("Stop it"), may_stop, "{fix}");
         }
     }
 }

@@ -25,11 +25,11 @@ pub(super) fn findings(view: &ClusterView, groups: &[Group]) -> Vec<Finding> {
                 name.to_uppercase(),
                 time.as_secs()
             );
-            let cure = "Wait for it to finish. SLOWLOG GET at the node that received it then shows the command and \
+            let fix = "Wait for it to finish. SLOWLOG GET at the node that received it then shows the command and \
                  the client.";
             findings.push(Finding {
                 groups: vec![*id],
-                ..Finding::new(Kind::LongCommand, sentence, cure)
+                ..Finding::new(Kind::LongCommand, sentence, fix)
             });
         }
 
@@ -38,8 +38,8 @@ pub(super) fn findings(view: &ClusterView, groups: &[Group]) -> Vec<Finding> {
                 "{store} has more data than its disks have room for ({} MiB): writes that add to it are refused.",
                 limit >> 20
             );
-            let cure = "Let workers empty the queues, delete keys, or enlarge the disks.";
-            let finding = Finding::new(Kind::DiskLimitReached, sentence, cure);
+            let fix = "Let workers empty the queues, delete keys, or enlarge the disks.";
+            let finding = Finding::new(Kind::DiskLimitReached, sentence, fix);
             findings.push(Finding { severity: Severity::Critical, groups: vec![*id], ..finding });
         }
     }
@@ -52,9 +52,9 @@ pub(super) fn small_nodes(view: &ClusterView, groups: &[Group]) -> Vec<Finding> 
     let finding_of = |node: u64| {
         let lack = view.member(node, FIRST)?.lack_of_memory.as_ref()?;
         let sentence = format!("Node {node} lowers a limit of the store: {lack}.");
-        let cure =
+        let fix =
             "Restart it with more memory. Until then, long values may be refused or unreadable.";
-        Some(Finding { node: Some(node), ..Finding::new(Kind::TooLittleMemory, sentence, cure) })
+        Some(Finding { node: Some(node), ..Finding::new(Kind::TooLittleMemory, sentence, fix) })
     };
     let members = groups.iter().filter(|group| group.id == FIRST).flat_map(|group| &group.members);
     members.filter_map(|member| finding_of(member.node)).collect()

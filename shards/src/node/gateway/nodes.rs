@@ -177,7 +177,7 @@ impl Nodes {
 
     /// Runs one heartbeat round: opens missing connections, closes unresponsive ones, sends the heartbeats that are
     /// due, and publishes which nodes serve the gateway.
-    pub(super) fn tend(&self, round: Round<'_>) -> Findings {
+    pub(super) fn run_round(&self, round: Round<'_>) -> Findings {
         let mut search = self.search.lock();
         search.probe_seeds(round, &self.access);
         search.follow_members();

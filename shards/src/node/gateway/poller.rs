@@ -246,7 +246,7 @@ impl NodePoller {
             }
             client.hear(hint);
             if view.is_open(group) {
-                client.tend(now);
+                client.maintain(now);
             }
         }
 
@@ -299,8 +299,12 @@ impl Section for NodePoller {
         };
         let asks_all = beat.is_every(REST_INTERVAL) || (is_regular && must_poll_all());
         let args = self.beat(false).to_args();
-        let findings =
-            self.nodes.tend(Round { heartbeat: beat.heartbeat, args: &args, is_regular, asks_all });
+        let findings = self.nodes.run_round(Round {
+            heartbeat: beat.heartbeat,
+            args: &args,
+            is_regular,
+            asks_all,
+        });
         self.pending_work.must_poll_all.fetch_or(findings.is_any_late, Ordering::AcqRel);
         if findings.is_killed {
             self.kill_clients("a client of a node sent CLIENT KILL for this gateway");

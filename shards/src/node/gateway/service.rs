@@ -143,7 +143,7 @@ impl GatewayService {
         reply: ReplySlot,
     ) {
         let limits = self.node.store.size_limits();
-        let Some(mut request) = ServiceRequest::of_call(args, limits) else {
+        let Some(mut request) = ServiceRequest::from_call(args, limits) else {
             return answer(reply, &KvReply::TooLarge);
         };
         let level = self.node.store.known_level();
@@ -198,7 +198,7 @@ impl GatewayService {
         let Ok(FeedPoll { group, interest, question }) = codec::decode(args) else { return };
         let Some(client) = self.node.groups.clients.present_or_departed(group) else { return };
         let must_be_short = method == FEED_POLL.name && self.reply_bytes_max.is_some();
-        client.read_news(&question, (self.reader, interest), move |batch, selection| {
+        client.read_feed(&question, (self.reader, interest), move |batch, selection| {
             match user.select(batch, selection).and_then(|it| it.encode(LEVEL_MIN).ok()) {
                 Some(encoded) if must_be_short && encoded.len() > URGENT_BYTES_MAX => {
                     reply.deny(Denial::new("the reply is too long for the urgent lane"));

@@ -56,7 +56,7 @@ fn index_of_rejection(reply: &[u8]) -> Option<u64> {
         return None;
     }
     let Ok(KvReply::Answers(answers)) = codec::decode(reply) else { return None };
-    match RequestOutcome::of_answers(answers) {
+    match RequestOutcome::from_answers(answers) {
         RequestOutcome::NotRouted { index } => Some(index),
         _ => None,
     }

@@ -4,7 +4,7 @@
 use crossbeam_channel::{bounded, unbounded};
 use oarlock_kvserver::resp::Done;
 use oarlock_kvserver::resp::Protocol;
-use oarlock_kvserver::sharding::{Action, ClientContext, GroupClient, LeaderHint, Soundness};
+use oarlock_kvserver::sharding::{Action, ClientContext, GroupClient, LeaderHint, ReplicaHealth};
 use oarlock_kvserver::{
     Answer, Batch, ClientId, KV_REQUEST, KvCall, KvReply, Level, Request, key_slot,
 };
@@ -143,8 +143,12 @@ fn clients_without_replica(single: &SingleNode) -> Arc<GroupClients> {
     view.update(|view| view.controller = Arc::clone(&single.groups().view.get().controller));
     let clients = GroupClients::new(view, start(FIRST, PeerId(1), to_first));
     let calls = start(SECOND, replica, to_second);
-    let second =
-        Client { group: SECOND, calls, first_generation: 0, soundness: Soundness::Doubtful };
+    let second = Client {
+        group: SECOND,
+        calls,
+        first_generation: 0,
+        replica_health: ReplicaHealth::Doubtful,
+    };
     clients.others.write().insert(SECOND, second);
     clients
 }
@@ -170,7 +174,7 @@ fn a_clerks_call_that_the_first_group_rejects_takes_effect_once_however_often_it
         KvCall { forwarded: None, request }
     };
 
-    let rejection = RequestOutcome::of_answers(reply_of(&*first, &call(1)));
+    let rejection = RequestOutcome::from_answers(reply_of(&*first, &call(1)));
     assert!(matches!(rejection, RequestOutcome::NotRouted { index: 1.. }), "{rejection:?}");
     for (seq, count) in [(1, 1), (1, 1), (2, 2), (2, 2)] {
         assert_eq!(*reply_of(&clerks, &call(seq)), [Answer::Integer(count)]);

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
-use oarlock_kvserver::sharding::LogTap;
+use oarlock_kvserver::sharding::LogHook;
 use oarlock_kvserver::{KvExtras, KvOptions, KvServer};
 use oarlock_raft::{Cluster, Configuration, OpenError, PeerId, Stopped, TakeSnapshotError};
 use oarlock_storage::{DiskOptions, DiskPersister, StorageError};
@@ -76,7 +76,7 @@ pub(in crate::node) struct ReplicaFactory {
     pub(in crate::node) disk: DiskOptions,
     pub(in crate::node) options: KvOptions,
     pub(in crate::node) verify_every: Option<Duration>,
-    pub(in crate::node) log_tap: Option<Arc<dyn LogTap>>,
+    pub(in crate::node) log_hook: Option<Arc<dyn LogHook>>,
 }
 
 pub(in crate::node) struct Hosting {
@@ -125,13 +125,13 @@ impl Hosting {
             let Err(error) = self.start_stored(group) else { continue };
             self.alarm.is_lasting.fetch_or(error.is_lasting(), Ordering::SeqCst);
 
-            let cure = format!(
+            let fix = format!(
                 "\nOnly this replica is affected. If a majority of {group} is running, move {} away and \
                  start the node again: the replica is then recreated",
                 dir.display()
             );
             let is_damaged = matches!(error, StartError::Storage(StorageError::Damaged { .. }));
-            self.fail(format!("{group}: {error}{}", if is_damaged { &cure } else { "" }));
+            self.fail(format!("{group}: {error}{}", if is_damaged { &fix } else { "" }));
         }
     }
 
@@ -227,7 +227,7 @@ impl Hosting {
         initial: Configuration,
         may_found: bool,
     ) -> Result<KvServer, StartError> {
-        let ReplicaFactory { links, dir, disk, options, verify_every, log_tap } = &self.factory;
+        let ReplicaFactory { links, dir, disk, options, verify_every, log_hook } = &self.factory;
         let connect = Arc::new(GroupLinks { links: Arc::clone(links), group });
         let cluster = Cluster { initial, connect };
 
@@ -244,7 +244,7 @@ impl Hosting {
         let mut extras = KvExtras::default();
         extras.shard_state = Some(GroupShardState::new(group, Arc::clone(&self.groups.view)));
         extras.verify_every = *verify_every;
-        extras.log_tap.clone_from(log_tap);
+        extras.log_hook.clone_from(log_hook);
         extras.group_number = group.0.saturating_sub(1);
         extras.first_group = Some(self.groups.first.clone());
 

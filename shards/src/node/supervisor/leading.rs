@@ -90,7 +90,7 @@ fn act(groups: &LocalGroups, input: PlannerInput<'_>, action: &Action) {
         if node != groups.me || raft.transfer_leadership(LEADERSHIP_TRANSFER_TIMEOUT).is_err() {
             pursue(FIRST, raft, &Change::default().removing(node));
         }
-    } else if let Some(command) = ShardCommand::of_action(input.controller, action)
+    } else if let Some(command) = ShardCommand::from_action(input.controller, action)
         && let Ok(ShardOutput::Placement(_)) = groups.clients.ask_controller(&command)
     {
         log::info!(target: "MOVE", "{action}");

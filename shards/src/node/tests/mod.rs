@@ -1,5 +1,6 @@
 //! Moves between two groups with their shard states, one log entry at a time and on a fake clock.
 
+mod client_updater;
 mod collections;
 mod digest;
 mod expiry;
@@ -14,7 +15,6 @@ mod seeded;
 pub(super) mod single_node;
 mod subscribers;
 mod supervisor;
-mod surveyor;
 mod unreadable;
 mod withdrawals;
 
@@ -393,11 +393,11 @@ fn a_clerks_request_that_exceeds_its_fast_attempt_is_executed_afterwards() {
     let call = Op::Sharded { writes: true, call: codec::encode(&command).unwrap().into() };
     let client = ClientId { born: 0, nonce: 1 };
     let request = |ops| Request { client, seq: 1, acked_below: 1, ops };
-    let trial = || request(vec![call.clone(), Op::Batch(Batch::trial())]);
+    let fast_attempt = || request(vec![call.clone(), Op::Batch(Batch::fast_attempt())]);
 
-    assert_eq!(*machine.apply_at(2, trial()).unwrap(), [Answer::Error(OpError::NeedsTurn)]);
+    assert_eq!(*machine.apply_at(2, fast_attempt()).unwrap(), [Answer::Error(OpError::NeedsTurn)]);
     assert_eq!(machine.value(b"n"), None);
     let answers = machine.apply_at(3, request(vec![call.clone()])).unwrap();
-    assert_eq!(machine.apply_at(4, trial()).unwrap(), answers, "a retry is a duplicate");
+    assert_eq!(machine.apply_at(4, fast_attempt()).unwrap(), answers, "a retry is a duplicate");
     assert_eq!(machine.value(b"n"), Some(&b"1"[..]));
 }

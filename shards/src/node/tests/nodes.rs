@@ -1,6 +1,6 @@
-//! A test cluster of three nodes. Their periodic tasks, the supervisor and the surveyor, have no threads, so a test
-//! runs their steps explicitly. A call between the nodes runs on the caller's thread, so a round of polls is complete
-//! when its step returns.
+//! A test cluster of three nodes. Their periodic tasks, the supervisor and the client updater, have no threads, so a
+//! test runs their steps explicitly. A call between the nodes runs on the caller's thread, so a round of polls is
+//! complete when its step returns.
 #![expect(clippy::disallowed_methods, reason = "these tests wait for Raft in real time")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +20,7 @@ use tempfile::TempDir;
 
 use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::GroupChange;
+use crate::node::client_updater::ClientUpdater;
 use crate::node::host::{Host, PlacementOptions};
 use crate::node::links::{Links, MemberService};
 use crate::node::local_groups::LocalGroups;
@@ -29,7 +30,6 @@ use crate::node::shard_state::GroupShardState;
 use crate::node::supervisor::directories::group_dir;
 use crate::node::supervisor::hosting::{Alarm, Hosting, ReplicaFactory};
 use crate::node::supervisor::leading;
-use crate::node::surveyor::Surveyor;
 use crate::node::view::SharedView;
 use crate::replicas::desired::PLACED_BY_CONTROLLER;
 
@@ -105,7 +105,7 @@ pub(super) struct Node {
     pub(super) hosting: Hosting,
     pub(super) alarm: Arc<Alarm>,
     pub(super) failures: Receiver<String>,
-    surveyor: Surveyor,
+    client_updater: ClientUpdater,
     dir: PathBuf,
 }
 
@@ -135,7 +135,7 @@ impl Node {
         fs::create_dir(&dir).unwrap();
         let (reasons, failures) = bounded(1);
         let alarm = Arc::new(Alarm { reasons, is_lasting: false.into() });
-        let surveyor = Surveyor::new(Arc::clone(&groups), Arc::clone(&links));
+        let client_updater = ClientUpdater::new(Arc::clone(&groups), Arc::clone(&links));
         let disk = DiskOptions { segment_bytes: 1 << 20, ..DiskOptions::new(me.0) };
         let factory = ReplicaFactory {
             links,
@@ -143,17 +143,17 @@ impl Node {
             disk,
             options,
             verify_every: None,
-            log_tap: None,
+            log_hook: None,
         };
         let hosting = Hosting::new(Arc::clone(&groups), factory, Arc::clone(&alarm));
-        Self { groups, wire, hosting, alarm, failures, surveyor, dir }
+        Self { groups, wire, hosting, alarm, failures, client_updater, dir }
     }
 
-    /// One round of the report collector and the surveyor.
+    /// One round of the report collector and the client updater.
     pub(super) fn survey(&mut self) {
         ReportCollector::new(Arc::clone(&self.groups))
             .ask_all(&self.groups.first.heartbeat().full_beat());
-        self.surveyor.tend_groups(&self.groups.view.get());
+        self.client_updater.update_groups(&self.groups.view.get());
     }
 
     /// One round of the supervisor, without moves of slots.
@@ -224,7 +224,7 @@ impl Nodes {
         holders.map(|node| node.groups.me.0).collect()
     }
 
-    /// Takes the steps of all surveyors and supervisors, until `holds`.
+    /// Takes the steps of all client updaters and supervisors, until `holds`.
     #[track_caller]
     pub(super) fn run_until(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
         self.wait_until(what, |nodes| {

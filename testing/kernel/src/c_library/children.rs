@@ -48,7 +48,7 @@ pub fn join_run_of_parent() {
     // program. Remove them.
     locked.remove_threads_and_descriptors(process);
 
-    let context = Context::of_first_thread();
+    let context = Context::for_first_thread();
     let host = locked.processes.get(process).host;
     let thread = locked.scheduler.add_thread(host, process, context);
     locked.scheduler.make_runnable(thread);
@@ -235,7 +235,7 @@ replace! {
 
     fn waitpid(pid: pid_t, status: *mut c_int, options: c_int) -> pid_t,
     |call, real| {
-        let Some(child) = ProcessId::of_simulated_pid(pid) else { return checked(real()) };
+        let Some(child) = ProcessId::from_simulated_pid(pid) else { return checked(real()) };
         while !call.kernel().processes.get(child).has_exited {
             if options & libc::WNOHANG != 0 {
                 return Ok(0);
@@ -252,7 +252,7 @@ replace! {
     fn kill(pid: pid_t, signal: c_int) -> c_int,
     |call, real| {
         assert_ne!(pid, own_pid(call), "a signal to the calling process is not simulated");
-        let Some(process) = ProcessId::of_simulated_pid(pid) else { return checked(real()) };
+        let Some(process) = ProcessId::from_simulated_pid(pid) else { return checked(real()) };
         send_signal(call, process, signal);
         Ok(0)
     }

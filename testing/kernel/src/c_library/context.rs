@@ -63,7 +63,7 @@ impl Context {
 
     /// Creates the context of the first simulated thread of a process, which must be the current thread. Its real
     /// thread never sleeps on a spare stack, but runs the contexts of all other threads.
-    pub(crate) fn of_first_thread() -> Self {
+    pub(crate) fn for_first_thread() -> Self {
         let context = Self::new();
         context.belong_to_current_thread();
         context

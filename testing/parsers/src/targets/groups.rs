@@ -90,7 +90,7 @@ impl Recorder {
     }
 
     fn step(&mut self, group: GroupId, slot_move: &Move, step: Step) -> MoveProgress {
-        match self.send(group, ShardRequest::of_command(Command::Step(slot_move.clone(), step))) {
+        match self.send(group, ShardRequest::from_command(Command::Step(slot_move.clone(), step))) {
             Output::Progress(progress) => progress,
             Output::Response(response) => panic!("a step gets {response:?}"),
         }
@@ -106,10 +106,10 @@ fn record_move() -> Vec<RecordedCommand> {
 
     for (number, line) in (1..).zip(WRITES) {
         let write = rules::Request::Write(Numbering::new(1).next(number), vec![op_of(line)]);
-        recorder.send(FIRST, ShardRequest::of_command(Command::Request(write)));
+        recorder.send(FIRST, ShardRequest::from_command(Command::Request(write)));
     }
     let settled = view.controller().placement.settled.num();
-    recorder.send(FIRST, ShardRequest::of_change(settled, GroupChange::Add(1)));
+    recorder.send(FIRST, ShardRequest::from_change(settled, GroupChange::Add(1)));
 
     let slot_move = view.controller().placement.moves().remove(0);
     let mut progress = MoveProgress::Wants(Cursor::default());
@@ -123,8 +123,8 @@ fn record_move() -> Vec<RecordedCommand> {
 
     recorder.step(FIRST, &slot_move, Step::Delete { page_bytes: PAGE_BYTES });
     recorder.step(FIRST, &slot_move, Step::Delete { page_bytes: u32::MAX });
-    recorder.send(FIRST, ShardRequest::of_report(slot_move.num, None));
-    recorder.send(FIRST, ShardRequest::of_change(slot_move.num, GroupChange::Replicas(Some(3))));
+    recorder.send(FIRST, ShardRequest::from_report(slot_move.num, None));
+    recorder.send(FIRST, ShardRequest::from_change(slot_move.num, GroupChange::Replicas(Some(3))));
     recorder.recorded_commands
 }
 

@@ -252,8 +252,9 @@ impl Faults {
     /// Waits until all nodes are healthy voters again, or until the time limit. A node that has lost its directory does
     /// not count towards a majority until it is replaced, so its fault is considered active until then.
     fn wait_for_replacement(&self) {
-        let is_voter =
-            |&node: &Host| Operator::at(node).health().is_ok_and(|it| it.readiness.is_sound_voter);
+        let is_voter = |&node: &Host| {
+            Operator::at(node).health().is_ok_and(|it| it.readiness.is_healthy_voter)
+        };
         let deadline = elapsed() + REPLACEMENT_TIME_MAX;
         while elapsed() < deadline && !self.world.plan.nodes.iter().all(is_voter) {
             sleep(millis(500));
@@ -308,7 +309,7 @@ impl Faults {
         let operator = Operator::at(GUEST);
         let id = self.world.eventually(Invariant::ClusterHeals, HEALING_MAX, || {
             let Health { node, readiness, .. } = operator.health()?;
-            if readiness.is_sound_voter { Ok(node) } else { Err(readiness.sentence) }
+            if readiness.is_healthy_voter { Ok(node) } else { Err(readiness.sentence) }
         });
 
         let operator = Operator::at(self.world.any_node());

@@ -165,7 +165,7 @@ fn wait_until_healthy(world: &World) -> Report {
                 });
                 return Err(format!("{} finds: {}", name_of(*node), finding.sentence));
             }
-            if !health.readiness.is_sound_voter || health.nodes.len() != operators.len() {
+            if !health.readiness.is_healthy_voter || health.nodes.len() != operators.len() {
                 return Err(format!(
                     "of {} nodes: {}",
                     health.nodes.len(),

@@ -66,7 +66,7 @@ pub(super) struct RunConfig {
     pub(super) zones: u64,
     pub(super) replace_after: Duration,
     /// The longest time between two runs of a node's periodic work: managing its replicas (the supervisor) and polling
-    /// the other nodes (the surveyor).
+    /// the other nodes (the report collector).
     pub(super) tick_interval_max: Duration,
     /// With 1, a page holds a single record.
     pub(super) page_bytes: u32,

@@ -127,7 +127,7 @@ impl World {
         steps.push(Command::Step(slot_move.clone(), step.clone()));
         if has_changed_owner {
             let earlier = steps[self.engine.random.index(steps.len())].clone();
-            self.repeat_at(group, ShardRequest::of_command(earlier));
+            self.repeat_at(group, ShardRequest::from_command(earlier));
         }
 
         match (step, progress) {
@@ -159,7 +159,7 @@ impl World {
         });
 
         let previous = self.records.controller.placement.settled.num();
-        self.repeat_at(FIRST, ShardRequest::of_report(previous, None));
+        self.repeat_at(FIRST, ShardRequest::from_report(previous, None));
     }
 
     /// Checks the queues of `group` after an entry, which may have executed an `action`. `were_owned` says

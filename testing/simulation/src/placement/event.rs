@@ -90,7 +90,7 @@ pub(crate) enum Event {
     Retry(Ticket),
 
     /// A node process does its periodic work: it manages its replicas (the supervisor) and polls the other nodes (the
-    /// surveyor).
+    /// report collector).
     SupervisorTick(PeerId, ProcessId),
     ReportQuestion {
         from: (PeerId, ProcessId),

@@ -79,7 +79,7 @@ pub(super) struct Migrator {
 pub(super) struct Process {
     pub(super) id: ProcessId,
     pub(super) observed: ObservedPlacement,
-    /// The nodes to which the surveyor has an outstanding request.
+    /// The nodes to which the report collector has an outstanding request.
     pub(super) asked: BTreeSet<PeerId>,
     /// The index up to which a newly started process must apply the log of group 1 (the cluster's metadata) before it
     /// manages any replicas. It is `None` until the process has learned that index.

@@ -46,14 +46,14 @@ pub(super) fn check(
     let listed = target.lenient_session().execute_one(0, &LIST)?;
     let obstacle = listed.error().filter(|error| !error.starts_with("NOPERM"));
 
-    let mut trial = Keyspace::default();
-    trial.raise_level(Level::HIGHEST);
+    let mut scratch = Keyspace::default();
+    scratch.raise_level(Level::HIGHEST);
     for code in codes_in(&listed) {
         // The result can be ignored: the cluster accepted this library under the same limits.
-        refusal_of(&mut trial, &words_to_load(code, true));
+        refusal_of(&mut scratch, &words_to_load(code, true));
     }
     for code in files.libraries.iter().filter(|code| !has_code(&listed, code)) {
-        let refusal = refusal_of(&mut trial, &words_to_load(code, replaces));
+        let refusal = refusal_of(&mut scratch, &words_to_load(code, replaces));
         if let Some(error) = obstacle.or(refusal.as_deref()) {
             leave_out(code, error, report);
         }

@@ -39,7 +39,7 @@ pub(super) const MISSING: &[Missing] = &[
 ];
 
 /// Those of Redis 8.8, Valkey 9.1 and Sentinels.
-const OF_OTHER_SERVERS: &str = "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
+const OTHER_SERVERS_COMMANDS: &str = "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
     armset arnext arop arring arscan arseek arset client|capa client|import-source clusterscan \
     cluster|cancelslotmigrations cluster|flushslot cluster|getslotmigrations cluster|migrateslots cluster|migration \
     cluster|slot-stats cluster|syncslots commandlog digest hotkeys increx script|show \
@@ -53,7 +53,7 @@ pub(super) fn is_missing(name: &str) -> bool {
     MISSING
         .iter()
         .map(|it| it.names)
-        .chain([OF_OTHER_SERVERS])
+        .chain([OTHER_SERVERS_COMMANDS])
         .flat_map(str::split_whitespace)
         .any(|it| it == name)
 }

@@ -54,7 +54,7 @@ pub(super) fn review(
         || state.background_reply.is_some()
         || blocked.is_some();
     let why = match review {
-        Review::OtherRights if may_go_on_waiting(front, state, blocked) => {
+        Review::PermissionsChanged if may_go_on_waiting(front, state, blocked) => {
             if let Some(transaction) = &mut state.transaction {
                 transaction.is_aborted |= authorize_queued(transaction, &user).is_err();
             }

@@ -145,7 +145,7 @@ impl Login {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::resp) enum Review {
     Unchanged,
-    OtherRights,
+    PermissionsChanged,
     /// The unconfirmed credential has turned out to be invalid.
     Lapsed,
     Deleted,
@@ -264,10 +264,10 @@ impl KnownUsers {
             _ if proof.is_some() => return Review::Lapsed,
             _ => return Review::Deleted,
         };
-        let has_same_rights = user.selectors() == login.user.selectors();
+        let has_same_permissions = user.selectors() == login.user.selectors();
         login.user = user;
         login.changes = changes;
-        if has_same_rights { Review::Unchanged } else { Review::OtherRights }
+        if has_same_permissions { Review::Unchanged } else { Review::PermissionsChanged }
     }
 
     /// Updates `login`, and returns whether its user still exists and is enabled.

@@ -143,7 +143,7 @@ impl Driver {
     }
 
     /// Ends the connection's drain if it is over.
-    pub(super) fn tend_drain(&self, socket: &mut ClientSocket) {
+    pub(super) fn advance_drain(&self, socket: &mut ClientSocket) {
         let Some(drain @ Drain { limits: Some((until, bytes_max)), .. }) = socket.lateness.drain
         else {
             return;

@@ -22,7 +22,7 @@ impl TestClient {
     }
 
     /// A client of a node that has just started, and has applied no entry yet.
-    fn of_restarted_node(&self) -> Self {
+    fn at_restarted_node(&self) -> Self {
         let mut state = self.store.state.lock();
         state.is_lagging = true;
         state.catching_up = Some(Vec::new());
@@ -137,12 +137,12 @@ fn a_node_that_has_not_applied_the_acl_admits_no_client() {
         "ACL SETUSER admin on >a ~* +@all; ACL SETUSER default off; SET k v => +OK +OK +OK",
     );
 
-    assert_eq!(admin.of_restarted_node().send_lines("GET k\nCLIENT LIST"), NOAUTH.repeat(2));
-    admin.of_restarted_node().check_dialogue("AUTH admin a; GET k => +OK $1 v");
+    assert_eq!(admin.at_restarted_node().send_lines("GET k\nCLIENT LIST"), NOAUTH.repeat(2));
+    admin.at_restarted_node().check_dialogue("AUTH admin a; GET k => +OK $1 v");
 
     // Without a leader a correct password is not reported as wrong, and no data command is let
     // through.
-    let mut client = admin.of_restarted_node();
+    let mut client = admin.at_restarted_node();
     admin.store.state.lock().has_no_leader = true;
     admin.requests();
     for line in [

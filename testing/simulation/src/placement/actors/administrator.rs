@@ -94,7 +94,7 @@ impl World {
     fn change_groups_at(&mut self, node: PeerId, change: GroupChange) {
         let settled = self.records.controller.placement.settled.num();
         self.engine.record("ADMIN", &[node.0, settled], format_args!("{change:?} at S{node}"));
-        self.tell_controller(node, ShardRequest::of_change(settled, change));
+        self.tell_controller(node, ShardRequest::from_change(settled, change));
     }
 
     /// The voters that are not being drained.
@@ -199,7 +199,7 @@ impl World {
             Ok(step) => step?,
             Err(error) => return Some(Err(error)),
         };
-        let request = ShardRequest::of_action(input.controller, &Action::Steer(step))?;
+        let request = ShardRequest::from_action(input.controller, &Action::Steer(step))?;
         self.tell_controller(leader, request);
         None
     }

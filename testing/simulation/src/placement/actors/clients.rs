@@ -44,7 +44,7 @@ impl World {
         let request = |write: &Write| Request::Write(write.id, vec![write.op.clone()]);
         let requests: Vec<Request> = writes.take(CLIENTS).map(request).collect();
         for request in requests {
-            self.repeat_at(group, ShardRequest::of_command(Command::Request(request)));
+            self.repeat_at(group, ShardRequest::from_command(Command::Request(request)));
         }
     }
 
@@ -100,7 +100,7 @@ impl World {
         let ticket = self.new_ticket(Caller::Client(client), node);
         let open = self.clients[client].open.as_mut().expect("the client has a request");
         open.attempt = ticket.attempt;
-        let request = ShardRequest::of_command(Command::Request(open.request.clone()));
+        let request = ShardRequest::from_command(Command::Request(open.request.clone()));
         let slot = open.slot;
 
         let Some(controller) = self.nodes[&node].first().map(|first| first.view.controller())

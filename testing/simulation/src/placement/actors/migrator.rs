@@ -71,7 +71,7 @@ impl World {
             unreachable!("{command:?} is no step")
         };
         if matches!(step, Step::Withdraw) || controller.is_open(slot_move.to) {
-            self.call(ticket, group, ShardRequest::of_command(command));
+            self.call(ticket, group, ShardRequest::from_command(command));
         } else {
             self.retry_soon(ticket);
         }
@@ -151,7 +151,7 @@ impl World {
         if goal == Goal::Finish {
             self.cancel_at_last_moment(node);
         }
-        let report = ShardRequest::of_report(num, (goal == Goal::Discard).then_some(kept));
+        let report = ShardRequest::from_report(num, (goal == Goal::Discard).then_some(kept));
         self.tell_controller(node, report);
     }
 }

@@ -4,5 +4,5 @@
 mod administrator;
 mod clients;
 mod migrator;
+mod report_collector;
 mod supervisor;
-mod surveyor;

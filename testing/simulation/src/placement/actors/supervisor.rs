@@ -152,7 +152,7 @@ impl World {
                     _ = peer.pursue_change(&Change::default().removing(node), now);
                 }
             });
-        } else if let Some(request) = ShardRequest::of_action(input.controller, action) {
+        } else if let Some(request) = ShardRequest::from_action(input.controller, action) {
             self.tell_controller(first.node, request);
         }
     }

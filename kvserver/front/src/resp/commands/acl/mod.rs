@@ -147,9 +147,9 @@ fn cat(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         .ok_or_else(|| CommandError::new(format!("Unknown category '{}'", quoted(wanted))))?;
     let commands =
         context.commands.rows().iter().filter(|row| row.is_in(category)).map(|row| row.name);
-    let rights =
+    let permissions =
         AdminRight::ALL.into_iter().filter(|it| it.row().is_in(category)).map(AdminRight::name);
-    Ok(Reply::Array(commands.chain(rights).map(Reply::bulk).collect()))
+    Ok(Reply::Array(commands.chain(permissions).map(Reply::bulk).collect()))
 }
 
 /// `ACL GENPASS [bits]`

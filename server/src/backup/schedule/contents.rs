@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::health::restorable::{BackupPlace, Restorable};
 
-/// A `Holding` lists at most this many backups.
+/// A `DestinationContents` lists at most this many backups.
 const BACKUPS_MAX: usize = 64;
 
 /// The end time of a log that is still being written.
@@ -17,7 +17,7 @@ pub(super) const GOES_ON: u64 = u64::MAX;
 /// An inventory of one node's backup directory or bucket. The times are Unix times in seconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Holding {
+pub(crate) struct DestinationContents {
     /// The directory on the node's machine, or the bucket's address.
     pub(in crate::backup) place: String,
     pub(super) is_bucket: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Holding {
     pub(super) lag_seconds: u64,
 }
 
-impl Holding {
+impl DestinationContents {
     /// The inventory of a bucket that has not been listed yet.
     pub(super) fn for_bucket(bucket: &Bucket) -> Self {
         Self { place: bucket.to_string(), is_bucket: true, ..Self::default() }
@@ -64,35 +64,35 @@ impl Holding {
 }
 
 /// Returns the most recent inventory of the bucket that `own` describes. The candidates are `own` and those of the
-/// other nodes' `holdings` that describe the same bucket.
+/// other nodes' `all_contents` that describe the same bucket.
 pub(super) fn freshest<'a>(
-    own: &'a Holding,
-    holdings: impl Iterator<Item = &'a Holding>,
-) -> &'a Holding {
-    let same = holdings.filter(|other| other.has_bucket_of(own));
+    own: &'a DestinationContents,
+    all_contents: impl Iterator<Item = &'a DestinationContents>,
+) -> &'a DestinationContents {
+    let same = all_contents.filter(|other| other.has_bucket_of(own));
     [own].into_iter().chain(same).min_by_key(|it| it.age_seconds.unwrap_or(u64::MAX)).unwrap_or(own)
 }
 
-/// Computes what can be restored at time `now` from the nodes' `holdings`, for a cluster with these `groups`.
+/// Computes what can be restored at time `now` from the nodes' `all_contents`, for a cluster with these `groups`.
 pub(super) fn restorable(
-    holdings: &BTreeMap<u64, &Holding>,
+    all_contents: &BTreeMap<u64, &DestinationContents>,
     groups: &[u64],
     now: u64,
 ) -> Restorable {
-    let mut places: Vec<(Option<u64>, &Holding, u64)> = Vec::new();
-    for (&node, holding) in holdings {
-        if !holding.is_bucket {
-            places.push((Some(node), holding, holding.lag_seconds));
-        } else if places.iter().all(|(_, known, _)| !known.has_bucket_of(holding)) {
-            let writers = holdings.values().filter(|it| it.has_bucket_of(holding));
+    let mut places: Vec<(Option<u64>, &DestinationContents, u64)> = Vec::new();
+    for (&node, contents) in all_contents {
+        if !contents.is_bucket {
+            places.push((Some(node), contents, contents.lag_seconds));
+        } else if places.iter().all(|(_, known, _)| !known.has_bucket_of(contents)) {
+            let writers = all_contents.values().filter(|it| it.has_bucket_of(contents));
             let lag = writers.map(|it| it.lag_seconds).max().unwrap_or(0);
-            places.push((None, freshest(holding, holdings.values().copied()), lag));
+            places.push((None, freshest(contents, all_contents.values().copied()), lag));
         }
     }
 
     let last_span_of = |group| {
-        let span = |(_, holding, lag): &(_, &Holding, u64)| {
-            let span = holding.logs.get(group)?;
+        let span = |(_, contents, lag): &(_, &DestinationContents, u64)| {
+            let span = contents.logs.get(group)?;
             Some(*span.start()..=now.saturating_sub(*lag).min(*span.end()))
         };
         last_span(places.iter().filter_map(span).collect())
@@ -106,17 +106,17 @@ pub(super) fn restorable(
         Some(*backups.range(since..).next()?..=until).filter(|moments| !moments.is_empty())
     });
 
-    let place = |&(node, holding, _): &(Option<u64>, &Holding, u64)| BackupPlace {
+    let place = |&(node, contents, _): &(Option<u64>, &DestinationContents, u64)| BackupPlace {
         node,
         address: None,
-        place: holding.place.clone(),
-        is_beside_data: holding.is_beside_data,
-        backups: holding.backup_count,
-        newest: holding.newest(),
+        place: contents.place.clone(),
+        is_beside_data: contents.is_beside_data,
+        backups: contents.backup_count,
+        newest: contents.newest(),
         logged_groups: groups
             .iter()
             .copied()
-            .filter(|group| holding.logs.contains_key(group))
+            .filter(|group| contents.logs.contains_key(group))
             .collect(),
     };
     Restorable {
@@ -141,42 +141,48 @@ fn last_span(mut spans: Vec<RangeInclusive<u64>>) -> Option<RangeInclusive<u64>>
 mod tests {
     use super::*;
 
-    fn holding(backups: &[u64], logs: &[(u64, RangeInclusive<u64>)]) -> Holding {
-        let mut holding = Holding { logs: logs.iter().cloned().collect(), ..Holding::default() };
-        holding.set_backups(backups);
-        holding
+    fn contents(backups: &[u64], logs: &[(u64, RangeInclusive<u64>)]) -> DestinationContents {
+        let mut contents = DestinationContents {
+            logs: logs.iter().cloned().collect(),
+            ..DestinationContents::default()
+        };
+        contents.set_backups(backups);
+        contents
     }
 
-    fn moments(holdings: &[&Holding], groups: &[u64]) -> Option<(u64, u64)> {
-        let found = restorable(&(1..).zip(holdings.iter().copied()).collect(), groups, 100);
+    fn moments(all_contents: &[&DestinationContents], groups: &[u64]) -> Option<(u64, u64)> {
+        let found = restorable(&(1..).zip(all_contents.iter().copied()).collect(), groups, 100);
         found.from.zip(found.until)
     }
 
     #[test]
     fn point_in_time_recovery_needs_a_backup_and_every_groups_later_log_on_any_machine() {
-        let first = holding(&[10, 40], &[(1, 0..=GOES_ON), (2, 0..=50)]);
-        let second = Holding { lag_seconds: 3, ..holding(&[], &[(2, 30..=GOES_ON)]) };
+        let first = contents(&[10, 40], &[(1, 0..=GOES_ON), (2, 0..=50)]);
+        let second = DestinationContents { lag_seconds: 3, ..contents(&[], &[(2, 30..=GOES_ON)]) };
         assert_eq!(moments(&[&first, &second], &[1, 2]), Some((10, 97)));
         assert_eq!(moments(&[&first], &[1, 2]), Some((10, 50)));
         assert_eq!(moments(&[&second], &[2]), None);
         assert_eq!(moments(&[&first, &second], &[1, 2, 3]), None);
 
-        let backups_only = holding(&[10, 40], &[]);
+        let backups_only = contents(&[10, 40], &[]);
         assert_eq!(moments(&[&backups_only, &second], &[2]), Some((40, 97)));
     }
 
     #[test]
     fn the_most_recent_listing_of_a_shared_bucket_is_used() {
-        let for_bucket =
-            |age, holding| Holding { is_bucket: true, age_seconds: Some(age), ..holding };
-        let old = for_bucket(500, holding(&[10, 40], &[(1, 10..=GOES_ON)]));
-        let new = for_bucket(5, holding(&[40], &[(1, 40..=GOES_ON)]));
+        let for_bucket = |age, contents| DestinationContents {
+            is_bucket: true,
+            age_seconds: Some(age),
+            ..contents
+        };
+        let old = for_bucket(500, contents(&[10, 40], &[(1, 10..=GOES_ON)]));
+        let new = for_bucket(5, contents(&[40], &[(1, 40..=GOES_ON)]));
         assert_eq!(moments(&[&old, &new], &[1]), Some((40, 100)));
     }
 
     #[test]
     fn a_holding_of_many_backups_names_the_oldest_and_the_newest() {
-        let many = holding(&(1..=1000).collect::<Vec<_>>(), &[]);
+        let many = contents(&(1..=1000).collect::<Vec<_>>(), &[]);
         assert_eq!((many.backups[0], many.newest(), many.backup_count), (1, Some(1000), 1000));
         assert!(many.backups.len() <= BACKUPS_MAX);
     }

@@ -8,7 +8,7 @@ use oarlock_raft::Entry;
 ///
 /// When this hook is installed, the leader timestamps every write, and logs a timestamp-only entry at intervals while
 /// it is idle. The archived log therefore shows when each write happened, and up to which time the archive is complete.
-pub trait LogTap: Debug + Send + Sync {
+pub trait LogHook: Debug + Send + Sync {
     /// Receives the next committed `entries` of `group`. After a restart, entries that were already passed may be
     /// passed again. If the replica installs a snapshot from the leader, the entries that the snapshot covers are
     /// skipped.

@@ -1,8 +1,8 @@
-//! The surveyor thread keeps this node's group clients up to date.
+//! The client updater thread (`groups-surveyor`) keeps this node's group clients up to date.
 //!
 //! It starts a client for each group, and tells it where the group's leader and replicas are, according to the nodes'
 //! latest reports (the observed placement, which `report_collector` collects). It also starts the router thread when
-//! that is first needed. With a single group, the surveyor sleeps.
+//! that is first needed. With a single group, the client updater sleeps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::time::Instant;
 use crossbeam_channel::{Receiver, after, never, select};
 use oarlock_kvserver::heartbeat::BEAT;
 use oarlock_kvserver::resp::Store as _;
-use oarlock_kvserver::sharding::{LeaderHint, Soundness};
+use oarlock_kvserver::sharding::{LeaderHint, ReplicaHealth};
 use oarlock_raft::PeerId;
 use oarlock_sync::threads::Thread;
 
@@ -22,12 +22,12 @@ use super::router::UnstartedRouter;
 use super::view::{PollInterval, View};
 use crate::config::GroupId;
 
-pub(super) struct Surveyor {
+pub(super) struct ClientUpdater {
     groups: Arc<LocalGroups>,
     links: Arc<Links>,
 }
 
-impl Surveyor {
+impl ClientUpdater {
     pub(super) fn new(groups: Arc<LocalGroups>, links: Arc<Links>) -> Self {
         Self { groups, links }
     }
@@ -53,7 +53,7 @@ impl Surveyor {
                 Thread::report_failure(format_args!("cannot start the router: {error}"));
                 break;
             }
-            self.tend_groups(&view);
+            self.update_groups(&view);
 
             let has_work = is_sharded || !self.groups.clients.departed.lock().is_empty();
             // Check at least once per `BEAT`. The checks also start the reading of a group's change feed, so the first
@@ -72,21 +72,21 @@ impl Surveyor {
     }
 
     /// Updates the clients of the groups in `view`, and the list of leaderless groups, from the observed placement.
-    pub(super) fn tend_groups(&mut self, view: &View) {
-        self.tend_clients(view);
+    pub(super) fn update_groups(&mut self, view: &View) {
+        self.update_clients(view);
         self.note_leaderless(view);
     }
 
     /// Gives each group a client, tells it what is known of the group, and closes the clients of groups
     /// that have left.
-    fn tend_clients(&mut self, view: &View) {
+    fn update_clients(&mut self, view: &View) {
         let now = Instant::now();
         self.groups.clients.retire_outdated(view);
         for group in view.groups().into_iter().skip(1) {
             let links = Arc::clone(&self.links);
             let end_to = || Box::new(move |replica| links.end_to(group, replica)) as _;
             if let Some(client) = self.groups.clients.get_or_start(view, group, end_to) {
-                self.tend(view, group, client, now);
+                self.update_client(view, group, client, now);
             }
         }
     }
@@ -99,14 +99,14 @@ impl Surveyor {
         }
     }
 
-    fn tend(&self, view: &View, group: GroupId, mut client: Client, now: Instant) {
+    fn update_client(&self, view: &View, group: GroupId, mut client: Client, now: Instant) {
         let member =
             self.groups.member(group).filter(|it| it.id.generation() >= client.first_generation);
-        client.soundness =
-            member.as_ref().map_or(Soundness::Doubtful, |it| soundness(view, group, it));
-        client
-            .calls
-            .set_member(member.as_ref().map(|it| (it.server.client().member(), client.soundness)));
+        client.replica_health =
+            member.as_ref().map_or(ReplicaHealth::Doubtful, |it| replica_health(view, group, it));
+        client.calls.set_member(
+            member.as_ref().map(|it| (it.server.client().member(), client.replica_health)),
+        );
 
         let replica_set = view.replica_set(group);
         let observed = self.groups.observed.lock().clone();
@@ -140,17 +140,21 @@ impl Surveyor {
         // unreachable.
         let has_begun = replica_set.is_some() || leader.is_some() || view.slot_counts()[&group] > 0;
         if view.is_open(group) && has_begun && !self.groups.view.get().controller.has_left(group) {
-            client.calls.tend(now);
+            client.calls.maintain(now);
         }
     }
 }
 
-fn soundness(view: &View, group: GroupId, member: &Member) -> Soundness {
+fn replica_health(view: &View, group: GroupId, member: &Member) -> ReplicaHealth {
     let status = member.server.replicated().status();
     let stays =
         view.replica_set(group).is_none_or(|replica_set| !replica_set.has_dropped(member.id));
     let counts = status.configuration.voters().contains(&member.id) && status.trouble.is_none();
     let runs = member.server.replicated().raft().stopped().is_none();
     let is_in_step = member.server.client().is_in_step();
-    if stays && counts && runs && is_in_step { Soundness::Sound } else { Soundness::Doubtful }
+    if stays && counts && runs && is_in_step {
+        ReplicaHealth::Healthy
+    } else {
+        ReplicaHealth::Doubtful
+    }
 }

@@ -1,5 +1,5 @@
-//! Tests the surveyor, which keeps a node's group clients up to date. They cover which nodes' reports it receives, and
-//! what it passes on to those clients.
+//! Tests the client updater, which keeps a node's group clients up to date. They cover which nodes' reports it
+//! receives, and what it passes on to those clients.
 
 use std::sync::{Arc, mpsc};
 

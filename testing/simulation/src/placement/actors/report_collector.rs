@@ -1,5 +1,5 @@
-//! Simulates the surveyor, the thread that polls the other nodes for the state of their replicas. The replies form the
-//! node's *observed placement*, its view of where the replicas and leaders currently are.
+//! Simulates the report collector, the thread that polls the other nodes for the state of their replicas. The replies
+//! form the node's *observed placement*, its view of where the replicas and leaders currently are.
 
 use oarlock_raft::{Change, ChangeError, PeerId};
 use oarlock_shards::node::FIRST;
