@@ -31,7 +31,8 @@ pub enum Error {
     /// The cluster that the node is to join does not answer, or cannot take the node.
     #[error("{0}")]
     Join(String),
-    /// The node cannot run with this directory or this memory. Starting it unchanged would fail again.
+    /// The node cannot use its data directory or its id, or the process has less memory than a node needs. Restarting
+    /// the node without fixing the cause would fail again.
     #[error("{0}")]
     Unusable(String),
     /// This node's replica of group 1 has stopped, because its disk has failed or because the node was removed from the

@@ -47,8 +47,8 @@ pub(crate) fn may_grow<H>(command: &Spec<H>) -> bool {
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Effects {
-    /// Whether a command that counts as adding data has written. These are the commands for which `Spec::needs_room_at`
-    /// is true.
+    /// Whether the unit has made a write that may add data. A write counts if `Spec::needs_room_at` is true for its
+    /// command, which normally means that the command has Redis's `denyoom` flag.
     pub(crate) has_added: bool,
     /// Whether a command that adds data has used a key that is not covered by the setting `reserve-keys`, or has named
     /// no key at all.

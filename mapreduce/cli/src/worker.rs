@@ -96,7 +96,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
 }
 
-/// The program that `recipe` stands for. Commands get their files in `folder`, and run there.
+/// Builds the map and reduce program that the job's `recipe` describes. If the job runs shell commands, the files that
+/// are attached to the job are written to `folder`, which is also the commands' working directory.
 fn program_for(
     recipe: &Recipe,
     allows_commands: bool,

@@ -74,9 +74,9 @@ pub(super) enum Phase {
     Refusing(Box<PlaintextRefusal>),
     /// The connection belongs to a Redis client.
     Active(Box<CommandProcessor>),
-    /// The last reply has been sent. Further input is read and discarded, at most `until` this
-    /// time. Closing a socket with unread input resets it, which could destroy the last reply and
-    /// break a client that is still sending.
+    /// The last reply has been sent. Any more input is read and discarded, and the socket is closed at the deadline
+    /// `until` at the latest. Closing it with unread input would cause a TCP reset, which could destroy the last reply
+    /// and break a client that is still sending.
     Lingering { until: Instant },
 }
 

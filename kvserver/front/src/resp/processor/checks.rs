@@ -172,8 +172,9 @@ impl Checks<'_> {
         match self.users.admit(&context, command.row, &mut command.arguments) {
             Ok(()) => Ok(()),
             Err(NotAdmitted::Yet) => wait_if(true, Reason::Users),
-            // The read of the ACL has failed for an earlier command. A subscription tries that read
-            // again instead of getting the error. If it fails again, the connection is closed.
+            // An earlier command failed to read the ACL from the leader. That error normally also applies to the
+            // commands that had already arrived by then. But many clients never subscribe again after an error reply,
+            // so a subscription retries the read instead. If the retry fails too, the connection is closed.
             Err(NotAdmitted::WithoutUsers(_))
                 if is_subscription
                     && !refuses_subscription

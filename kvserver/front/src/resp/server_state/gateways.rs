@@ -1,5 +1,6 @@
-//! The registry of the gateways that are connected to this node. Each appears as one client in `CLIENT LIST`, and the
-//! node keeps counts of its subscribers.
+//! The registry of the gateways (proxies for Redis clients) that are connected to this node. Each gateway appears as
+//! one client in `CLIENT LIST`. For each gateway, the node also records how many of that gateway's clients subscribe to
+//! each pub/sub channel or pattern.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
