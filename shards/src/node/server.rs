@@ -127,7 +127,7 @@ impl ShardedNode {
         })?;
         let router = UnstartedRouter { router, next_rounds, threads: Arc::clone(&node.threads) };
         node.spawn("groups-surveyor", move || {
-            client_updater.run(router, &client_updater_wakeups, &stop)
+            client_updater.run(router, &client_updater_wakeups, &stop);
         })?;
         Ok(node)
     }

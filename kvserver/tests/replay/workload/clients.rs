@@ -155,7 +155,7 @@ impl Clients {
         let mut request = self.request(ops);
 
         let mut fast_attempt = request.clone();
-        fast_attempt.ops.push(Op::Batch(Batch::fast_attempt()));
+        fast_attempt.ops.push(Op::Batch(Batch::trial()));
         fast_attempt.stamp(self.stamp());
         if store.apply(&fast_attempt).unwrap()[0].is_postponed() {
             request.stamp(self.stamp());

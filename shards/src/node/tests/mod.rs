@@ -393,7 +393,7 @@ fn a_clerks_request_that_exceeds_its_fast_attempt_is_executed_afterwards() {
     let call = Op::Sharded { writes: true, call: codec::encode(&command).unwrap().into() };
     let client = ClientId { born: 0, nonce: 1 };
     let request = |ops| Request { client, seq: 1, acked_below: 1, ops };
-    let fast_attempt = || request(vec![call.clone(), Op::Batch(Batch::fast_attempt())]);
+    let fast_attempt = || request(vec![call.clone(), Op::Batch(Batch::trial())]);
 
     assert_eq!(*machine.apply_at(2, fast_attempt()).unwrap(), [Answer::Error(OpError::NeedsTurn)]);
     assert_eq!(machine.value(b"n"), None);
