@@ -39,6 +39,21 @@ fn a_reply_may_take_a_quarter_of_the_memory_and_the_error_names_that_limit() {
 }
 
 #[virtual_time::test]
+fn a_node_logs_why_a_write_with_too_large_a_reply_has_an_unknown_result() {
+    let nodes = Nodes::start();
+    let gateway = Gateway::to(&nodes, "--memory 64M");
+    let mut client = gateway.redis();
+    execute(&mut client, &format!("SETRANGE large {} x", 17 << 20));
+
+    let error = client.get_del::<_, String>("large").unwrap_err().to_string();
+    assert!(error.contains("UNKNOWNRESULT"), "{error}");
+
+    sleep(Duration::from_secs(1));
+    let logs: String = (1..=3).map(|id| nodes.log(id).text()).collect();
+    assert!(logs.contains("exceeds the 16777216 bytes that its gateway accepts"), "{logs}");
+}
+
+#[virtual_time::test]
 fn a_short_command_does_not_wait_behind_a_long_message() {
     // The slow link needs more than 4 s for it.
     const MESSAGE_BYTES: usize = 3 << 20;

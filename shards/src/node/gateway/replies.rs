@@ -36,6 +36,16 @@ impl ReplyLimit {
         if let KvReply::Answers(answers) = reply
             && encoded.len() > self.bytes_max
         {
+            if !self.is_repeatable {
+                // A blocking pop hides its unknown result from the worker, so this line may be the only sign.
+                log::warn!(
+                    target: "CLNT",
+                    "a write was executed, but its reply of {} bytes exceeds the {} bytes that its gateway accepts (a \
+                     quarter of the gateway's memory); raise the gateway's --memory, or store smaller values",
+                    encoded.len(),
+                    self.bytes_max
+                );
+            }
             drop(encoded);
             // Only a read can be shortened. Shortening replaces results by `AnswerTooLarge`, which says that a command
             // has had no effect, and that is not true of an executed write.
