@@ -36,6 +36,8 @@
 
 mod causes;
 mod codec;
+#[doc(hidden)]
+pub mod course_filters;
 pub mod harness;
 mod kv;
 mod macros;

@@ -160,6 +160,31 @@ macro_rules! mapreduce_tests {
     };
 }
 
+/// Makes the test executable accept filters in the course's spelling, such as `2A`, `2A|2B` or
+/// `TestBasicAgree2B`: `course_filters!();`. Such a filter is an error if it matches no test.
+#[macro_export]
+macro_rules! course_filters {
+    () => {
+        $crate::course_filters! {
+            aliases: &[],
+            hint: Some("Parts 3A to 3D of 2025 are 2A to 2D here, and 4A to 4C of 2025 are 6A to 6C."),
+        }
+    };
+    (aliases: $aliases:expr, hint: $hint:expr $(,)?) => {
+        const _: () = {
+            extern "C" fn apply() {
+                $crate::course_filters::CourseFilters { aliases: $aliases, hint: $hint }.apply();
+            }
+
+            #[used]
+            #[allow(unsafe_code, reason = "the loader calls this section's functions before `main`")]
+            #[cfg_attr(target_os = "macos", unsafe(link_section = "__DATA,__mod_init_func"))]
+            #[cfg_attr(not(target_os = "macos"), unsafe(link_section = ".init_array"))]
+            static BEFORE_MAIN: extern "C" fn() = apply;
+        };
+    };
+}
+
 /// Declares the tests of lab 1. Each test passes its [`Test`](crate::run::Test) to the function
 /// `$run`.
 #[macro_export]

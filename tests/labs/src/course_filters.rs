@@ -1,107 +1,16 @@
 //! Accepts filters in the course's spelling, such as `2A`, `2A|2B` or `TestBasicAgree2B`.
-//!
-//! The test framework compares filters case-sensitively, and reports success if they select nothing. It has no hook
-//! for its arguments, so a constructor runs before `main`, and restarts the executable with the names of the tests
-//! that were meant.
 
-use std::env;
-use std::os::unix::process::CommandExt as _;
-use std::path::Path;
-use std::process::{self, Command};
-
-use virtual_time::process::this_executable;
-
-#[used]
-#[expect(unsafe_code, reason = "the loader calls the functions in this section before `main`")]
-#[cfg_attr(target_os = "macos", unsafe(link_section = "__DATA,__mod_init_func"))]
-#[cfg_attr(not(target_os = "macos"), unsafe(link_section = ".init_array"))]
-static BEFORE_MAIN: extern "C" fn() = translate_filters;
-
-extern "C" fn translate_filters() {
-    let arguments: Vec<String> =
-        env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect();
-    if !arguments.iter().any(|argument| is_course_filter(argument)) {
-        return;
-    }
-
-    let tests = tests_in(&this_executable());
-    let translated = translate(&arguments, &tests).unwrap_or_else(|filter| {
-        eprintln!(
-            "error: no lab test matches `{filter}`. Raft's parts are 2A to 2D, as in 2022. \
-             `cargo test --test labs -- --list` shows all tests."
-        );
-        process::exit(2);
-    });
-    if translated != arguments {
-        let error = Command::new(this_executable()).args(translated).exec();
-        eprintln!("error: the test executable does not restart: {error}");
-        process::exit(2);
-    }
-}
-
-/// The full names of all tests in `executable`.
-pub(crate) fn tests_in(executable: &Path) -> Vec<String> {
-    let output = Command::new(executable).args(["--list", "--format=terse"]).output();
-    let list = String::from_utf8(output.expect("the test executable starts").stdout);
-    let list = list.expect("test names are UTF-8");
-    list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect()
-}
-
-/// Splits a filter such as `2A|2B` or `^TestBasicAgree2B$` into its names. Go's filters are regular expressions.
-fn names_in(filter: &str) -> impl Iterator<Item = &str> {
-    filter.split(['|', ',']).map(|name| name.trim_start_matches('^').trim_end_matches('$'))
-}
-
-/// Whether `argument` names a part such as `2A` or `2a`, a lab such as `lab2`, or a Go test such as
-/// `TestBasicAgree2B`, `BasicAgree2B` or `TestBasicAgree`. Other filters are left alone, even if
-/// they match no test here. `cargo test FILTER` passes the filter to every test executable, so it
-/// may be meant for another crate.
-fn is_course_filter(argument: &str) -> bool {
-    names_in(argument).any(|name| {
-        let is_alphanumeric = name.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        is_alphanumeric
-            && matches!(
-                name.as_bytes(),
-                [b'1'..=b'9', b'a'..=b'z']
-                    | [.., b'1'..=b'9', b'A'..=b'Z']
-                    | [b'L' | b'l', b'a', b'b', b'1'..=b'9', ..]
-                    | [b'T', b'e', b's', b't', b'A'..=b'Z', ..]
-            )
-    })
-}
-
-/// Returns the tests that `name`, in the course's spelling, refers to. If there are none, the error
-/// is that name.
-fn tests_named(name: &str, tests: &[String]) -> Result<Vec<String>, String> {
-    let wanted = name.strip_prefix("Test").unwrap_or(name).to_lowercase();
-    let meant: Vec<_> =
-        tests.iter().filter(|test| test.replace('_', "").contains(&wanted)).cloned().collect();
-    if meant.is_empty() { Err(name.to_owned()) } else { Ok(meant) }
-}
-
-/// Replaces each filter in the course's spelling with the names of the tests that it refers to. If
-/// a name matches no test, the error is that name.
-fn translate(arguments: &[String], tests: &[String]) -> Result<Vec<String>, String> {
-    let mut translated: Vec<String> = Vec::new();
-    for argument in arguments {
-        if !is_course_filter(argument) {
-            translated.push(argument.clone());
-            continue;
-        }
-
-        let is_skipped = translated.pop_if(|previous| previous == "--skip").is_some();
-        for name in names_in(argument).filter(|name| !name.is_empty()) {
-            for test in tests_named(name, tests)? {
-                translated.extend(is_skipped.then(|| "--skip".to_owned()));
-                translated.push(test);
-            }
-        }
-    }
-    Ok(translated)
+oarlock_lab::course_filters! {
+    // A student's crate and the answers call lab 4 of 2025 lab 6.
+    aliases: &[("6a", "rsm_4a::"), ("6b", "kvraft_4b::"), ("6c", "4c")],
+    hint: Some("Raft's parts are 2A to 2D, as in 2022."),
 }
 
 mod tests {
-    use super::*;
+    use std::process::Command;
+
+    use oarlock_lab::course_filters::tests_in;
+    use virtual_time::process::this_executable;
 
     /// The tests that this executable selects with `arguments`, or its error message.
     fn selected(arguments: &[&str]) -> Result<Vec<String>, String> {
@@ -124,6 +33,15 @@ mod tests {
             assert_eq!(selected(&[part]).as_ref(), Ok(&expected), "{part}");
             assert_eq!(selected(&[&lower]).as_ref(), Ok(&expected), "{lower}");
             assert_eq!(selected(&["--skip", part]).unwrap().len(), all.len() - expected.len());
+        }
+    }
+
+    #[test]
+    fn the_parts_of_lab_6_select_the_tests_of_lab_4_of_2025() {
+        for (part, here) in [("6A", "rsm_4a::"), ("6b", "kvraft_4b::"), ("6C", "4c")] {
+            let expected = selected(&[here]).unwrap();
+            assert!(!expected.is_empty(), "{here}");
+            assert_eq!(selected(&[part]), Ok(expected), "{part}");
         }
     }
 

@@ -9,12 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
+use oarlock_lab::course_filters::tests_in;
 use oarlock_lab::run::Test;
 use oarlock_lab_harness::run_in_executable;
 use serde_json::Value;
 use virtual_time::process::this_executable;
-
-use crate::course_filters::tests_in;
 
 const TARGET: &str = "service_labs";
 

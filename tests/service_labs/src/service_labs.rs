@@ -20,6 +20,7 @@ use oarlock_lab::harness::Stores;
 use oarlock_lab::run::Test;
 use oarlock_lab_harness::{run_in_real_time, run_test};
 
+oarlock_lab::course_filters! { aliases: &[], hint: None }
 oarlock_lab::mapreduce_suite!(run_on_mapreduce);
 oarlock_lab::kv_suites!(run_on_store);
 

@@ -19,6 +19,7 @@ use oarlock_lab_answers::mr::MapReduce;
 use oarlock_lab_answers::raft::Raft;
 use oarlock_lab_answers::{rsm, rsmkv, shardctrler, shardgrp, shardkv, versioned};
 
+oarlock_lab::course_filters! { aliases: &[], hint: None }
 oarlock_lab::raft_tests!(Raft);
 oarlock_lab::kv_tests!(Server, Clerk);
 oarlock_lab::versioned_tests!(versioned::Server, versioned::Clerk, versioned::Lock);
@@ -34,6 +35,26 @@ oarlock_lab::rsm_tests!(rsm::Replica<_>, rsmkv::Server, rsmkv::Clerk);
 // Only a few checks of lab 1 run here, because the others wait for minutes. To run those on the
 // answers, use `tests/labs` with `OARLOCK_MAPREDUCE=toy`.
 oarlock_lab::suite! { run_mapreduce_test, mapreduce_1 in suites: indexer_1, crash_in_output_1, }
+
+#[test]
+fn course_filters_select_the_tests_of_a_part() {
+    let selected = |filter: &str| {
+        let mut command = Command::new(env::current_exe().unwrap());
+        let output = command.args(["--list", "--format=terse", filter]).output().unwrap();
+        assert!(output.status.success(), "{filter}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    for part in "2A 2B 2C 2D 3A 3B 4A 4B 5A 5B 5C 6A 6B 6C".split(' ') {
+        let lower = part.to_lowercase();
+        let tests = selected(part);
+        assert!(tests.contains(&format!("_{lower}: test")), "{part}: {tests}");
+        assert!(tests.lines().all(|test| test.contains(&lower)), "{part}: {tests}");
+        assert_eq!(tests, selected(&lower));
+    }
+
+    // In the workspace, `cargo test 4C` is meant for `tests/labs`, and must not fail here.
+    assert_eq!(selected("4C"), "");
+}
 
 fn run_mapreduce_test(test: Test<Programs>) {
     test.run_in_processes::<MapReduce>();
