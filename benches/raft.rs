@@ -292,6 +292,12 @@ fn main() {
     let wants_only_latencies = has("latencies") || has("--write");
     let has_filter = args.iter().any(|arg| !arg.starts_with('-'));
 
+    // The page says that its table comes from `cargo bench`, which optimises the build.
+    if has("--write") && cfg!(debug_assertions) {
+        eprintln!("error: a debug build may not update the table; run `benches/measure raft`");
+        std::process::exit(2);
+    }
+
     if wants_only_latencies || !has_filter {
         let is_measured = has("--bench") && !has("--test");
         let table = latencies(if is_measured { CALLS } else { 1 });
