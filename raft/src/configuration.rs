@@ -25,6 +25,7 @@ use crate::types::{EntryKind, PeerId, Term};
 /// 2. The new set of voters is empty only if there are no members at all.
 /// 3. Only members have addresses, only voters have storage ids, and no member is retired.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "simulation", derive(Hash))]
 pub struct Configuration {
     voters: BTreeSet<PeerId>,
     /// The voters before the change that is under way; empty when none is.
@@ -50,7 +51,7 @@ impl Wire for Configuration {
 
 /// Identifies a cluster's bootstrap, and says whether the bootstrap is complete. The bootstrap is
 /// the first formation of the cluster from peers with empty logs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Bootstrap {
     /// A number that identifies the bootstrap: the storage id of the cluster's first leader. It is
     /// 0 before the bootstrap begins, and in clusters that Oarlock 0.1 created.

@@ -70,6 +70,8 @@ mod comparison;
 mod configuration;
 mod digest;
 mod error;
+#[cfg(feature = "simulation")]
+mod fingerprint;
 #[cfg(all(test, feature = "interleavings"))]
 mod interleavings;
 mod log;

@@ -25,7 +25,7 @@ pub(crate) fn memory_bytes(entry: &Entry) -> u64 {
 /// 1. Indexes are contiguous, from `base.index + 1`.
 /// 2. Terms never fall, and none is below `base.term`.
 /// 3. `base` never moves back.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
     /// The last entry the snapshot covers (`last_included`); `0@0` without a snapshot.
     base: EntryId,
@@ -180,5 +180,7 @@ fn assert_follows(id: EntryId, last: EntryId) {
     assert!(id.term >= last.term, "append {id} after {last}");
 }
 
+#[cfg(feature = "simulation")]
+mod model;
 #[cfg(test)]
 mod tests;

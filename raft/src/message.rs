@@ -34,7 +34,7 @@ pub(crate) const COMPARISON: Method = Method::urgent("Raft.Comparison");
 pub(crate) const COMMAND_BYTES_MAX: usize = 48 << 20;
 
 /// The arguments of `RequestVote` (Figure 2; PreVote is section 9.6 of the dissertation).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct RequestVoteArgs {
     /// Whether this is a pre-vote, which only asks whether the receiver would vote in `term`, and
     /// changes nothing at the receiver.
@@ -52,7 +52,7 @@ pub(crate) struct RequestVoteArgs {
 }
 
 /// The answer to `RequestVote`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct RequestVoteReply {
     /// The receiver's `current_term`.
     pub term: Term,
@@ -100,7 +100,7 @@ fn is_known(entry: &Entry) -> bool {
 }
 
 /// The answer to `AppendEntries`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct AppendEntriesReply {
     /// The receiver's `current_term`.
     pub term: Term,
@@ -110,7 +110,7 @@ pub(crate) struct AppendEntriesReply {
 }
 
 /// Whether the receiver accepted the entries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum AppendOutcome {
     /// The receiver is in a later term than the sender.
     StaleTerm,
@@ -140,14 +140,14 @@ impl AppendOutcome {
 
 /// The arguments of `TimeoutNow`, by which a leader tells the receiver to campaign at once
 /// (dissertation 3.10).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct TimeoutNowArgs {
     pub term: Term,
     pub leader_id: PeerId,
 }
 
 /// The answer to `TimeoutNow`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct TimeoutNowReply {
     /// The receiver's `current_term`.
     pub term: Term,
@@ -161,7 +161,7 @@ pub(crate) struct AppliedReply {
 }
 
 /// The arguments of `InstallSnapshot` (Figure 13): one chunk of a snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct InstallSnapshotArgs {
     pub term: Term,
     pub leader_id: PeerId,
@@ -199,7 +199,7 @@ impl InstallSnapshotArgs {
 }
 
 /// The answer to `InstallSnapshot`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct InstallSnapshotReply {
     /// The receiver's `current_term`.
     pub term: Term,

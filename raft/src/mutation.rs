@@ -34,14 +34,14 @@ pub(crate) type Seq = u64;
 /// The rules create this wrapper, and [`crate::peer::Shared`] unwraps the value once those mutations are durable. The
 /// rules unwrap a value themselves only if it is garbage that will be dropped.
 #[must_use]
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct AfterDurable<T> {
     pub(crate) value: T,
     pub(crate) until: Until,
 }
 
 /// The mutations that must be on disk before a value is released.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Until {
     /// Everything up to this mutation.
     All(Seq),
@@ -71,6 +71,7 @@ pub(crate) enum WriteStep {
 /// The work that the log writer takes from the queue at one time: the `steps` to write, and `through`, the sequence
 /// number of the last mutation that they include.
 #[derive(Debug)]
+#[cfg_attr(feature = "simulation", derive(Clone, Hash))]
 pub(crate) struct WriteWork {
     pub(crate) steps: Vec<WriteStep>,
     pub(crate) through: Seq,
@@ -87,6 +88,7 @@ pub(crate) struct WriteWork {
 /// `taken_index` at once. Otherwise the old entry on disk, or a write of it that is still in
 /// progress, would be mistaken for a durable copy of the new entry.
 #[derive(Debug, Default)]
+#[cfg_attr(feature = "simulation", derive(Clone, Hash))]
 pub(crate) struct Mutations {
     /// The last mutation that was queued.
     last: Seq,
@@ -257,5 +259,7 @@ impl Mutations {
     }
 }
 
+#[cfg(feature = "simulation")]
+mod model;
 #[cfg(test)]
 mod tests;

@@ -15,7 +15,7 @@ use crate::configuration::{Bootstrap, Configuration};
 use crate::types::{Index, PeerId, Term};
 
 /// Information about the sender and the receiver that accompanies a message.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct PeerHeader {
     /// The sender's storage id.
     pub(crate) storage_id: StorageId,
@@ -36,7 +36,7 @@ pub(crate) struct PeerHeader {
 }
 
 /// The latest state that a peer has acknowledged, and therefore must have on its disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct LastAcknowledged {
     /// The peer's storage id at that time.
     pub(crate) storage_id: StorageId,
@@ -50,7 +50,7 @@ pub(crate) struct LastAcknowledged {
 }
 
 /// A set of voters, with one bit for each id below 64. Higher ids are left out.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct VoterSet(u64);
 
 impl VoterSet {

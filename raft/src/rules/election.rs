@@ -48,7 +48,7 @@ use crate::types::PeerId;
 const TRANSFER_TIMEOUTS_MAX: u32 = 40;
 
 /// The vote requests of one campaign. Every other voter gets the same arguments.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct VoteRound {
     pub(crate) args: RequestVoteArgs,
     pub(crate) voters: Vec<PeerId>,

@@ -47,6 +47,8 @@ mod elected;
 mod election;
 mod leadership_transfer;
 mod membership;
+#[cfg(feature = "simulation")]
+mod model;
 mod peer_headers;
 mod quarantine;
 mod reads;
@@ -69,6 +71,8 @@ pub(crate) use apply::ApplyWork;
 pub(crate) use apply_lag::SentLagPoll;
 pub(crate) use due::{Due, Wake};
 pub(crate) use election::VoteRound;
+#[cfg(feature = "simulation")]
+pub(crate) use model::Timer;
 pub(crate) use reads::Confirmation;
 pub(crate) use replication::Outgoing;
 pub(crate) use state::disk_space::{Persisted, WriteReport};

@@ -53,7 +53,7 @@ use crate::types::{Entry, EntryId, Index, Term};
 
 /// Identifies a round of messages by which the leader confirms its leadership. The result of a
 /// short read, one that ran on the caller's thread, is withheld until this round has succeeded.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Confirmation {
     term: Term,
     round: u64,

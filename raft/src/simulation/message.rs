@@ -17,13 +17,13 @@ use crate::rules::{Outgoing, Rules};
 use crate::types::{Entry, EntryId, Index, PeerId, Term};
 
 /// A request to a peer.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct Request {
     kind: Kind,
     header: PeerHeader,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 enum Kind {
     Vote(RequestVoteArgs),
     Append(AppendEntriesArgs),
@@ -32,13 +32,13 @@ enum Kind {
 }
 
 /// A peer's answer.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct Reply {
     kind: ReplyKind,
     header: PeerHeader,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 enum ReplyKind {
     Vote(RequestVoteReply),
     Append(AppendEntriesReply),
@@ -111,6 +111,10 @@ pub enum ReplyResult {
 impl Request {
     pub(super) fn vote(args: RequestVoteArgs, header: PeerHeader) -> Self {
         Self { kind: Kind::Vote(args), header }
+    }
+
+    pub(super) fn clear_header(&mut self) {
+        self.header = PeerHeader::default();
     }
 
     /// The request for an outgoing message, and the part of it that the sender keeps.
@@ -248,6 +252,10 @@ impl Request {
 }
 
 impl Reply {
+    pub(super) fn clear_header(&mut self) {
+        self.header = PeerHeader::default();
+    }
+
     /// The reply as it is on the wire.
     pub fn encode(&self) -> Vec<u8> {
         match &self.kind {

@@ -8,6 +8,7 @@
 //! This module is not public API, and may change with any version.
 
 mod message;
+pub mod model;
 mod view;
 mod work;
 
@@ -96,7 +97,7 @@ pub fn decode_configuration(bytes: &[u8]) -> Configuration {
 }
 
 /// The part of a request that its sender needs to handle the reply.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 enum Sent {
     Vote(RequestVoteArgs),
     Append(Term, SentAppend),

@@ -6,7 +6,7 @@ use crate::log::{ENTRY_OVERHEAD_BYTES, Log};
 use crate::types::Index;
 
 /// The progress of the applier.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct Applied {
     /// `lastApplied` of Figure 2.
     pub(crate) index: Index,

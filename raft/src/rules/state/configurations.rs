@@ -13,7 +13,8 @@ use crate::types::{Entry, EntryId, EntryKind, Index, PeerId};
 ///
 /// Invariant: `in_log` has an item for each entry of kind `Configuration` in the log, and no other,
 /// in order.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "simulation", derive(Hash))]
 pub(crate) struct Configurations {
     /// In force at the log's base.
     base: Configuration,

@@ -43,7 +43,7 @@ pub(crate) struct IncomingTransfer {
 /// The election timer of one peer.
 #[derive(Debug)]
 pub(crate) struct ElectionTimer {
-    random: SplitMix64,
+    pub(crate) random: SplitMix64,
     /// The random timeout drawn at the last change of role or leader.
     pub(crate) timeout: Duration,
     pub(crate) deadline: Instant,

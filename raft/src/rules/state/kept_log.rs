@@ -13,7 +13,8 @@ use crate::log::{Log, memory_bytes};
 use crate::types::{Entry, EntryId};
 
 /// The entries just before the log's base.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
+#[cfg_attr(feature = "simulation", derive(Hash))]
 pub(crate) struct KeptLog {
     /// Its last entry is the base of the log.
     log: Option<Log>,

@@ -33,7 +33,8 @@ const INSTANT_HOLD_MAX: Duration = Duration::from_millis(2);
 const INSTANT_HELD_MAX: Index = 200;
 
 /// How the leader replicates to a follower.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "simulation", derive(Hash))]
 pub(crate) enum ReplicationMode {
     /// The follower may be down, or the point where the logs match is unknown. The leader sends one
     /// message per heartbeat interval until the follower accepts one.
@@ -92,7 +93,7 @@ pub(crate) enum NextMessage {
 }
 
 /// The leader's record of an `AppendEntries`, kept to interpret the reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct SentAppend {
     /// The time just before the message was sent.
     pub(crate) at: Instant,
@@ -109,7 +110,8 @@ pub(crate) struct SentAppend {
 }
 
 /// One follower, as its leader sees it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "simulation", derive(Hash))]
 pub(crate) struct Progress {
     /// The highest index up to which the follower has confirmed that its log matches the leader's
     /// and is on its disk. The commit index is computed from these values, so this one must never
@@ -582,5 +584,7 @@ impl Progress {
     }
 }
 
+#[cfg(feature = "simulation")]
+mod model;
 #[cfg(test)]
 mod tests;

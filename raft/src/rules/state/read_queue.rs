@@ -11,7 +11,7 @@ use crate::types::{EntryId, Index};
 /// The sequence number of a read at this peer. Each is one more than the last.
 pub(crate) type ReadNumber = u64;
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 struct Read {
     number: ReadNumber,
     /// The round that confirms the read; 0 if the read needs no confirmation.
@@ -22,7 +22,7 @@ struct Read {
 }
 
 /// Reads in the order in which they began. None is served before an earlier one.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct ReadQueue {
     waiting: VecDeque<Read>,
     next: ReadNumber,

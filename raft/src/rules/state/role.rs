@@ -7,7 +7,8 @@ use super::progress::Progress;
 use crate::types::PeerId;
 
 /// Follower, candidate or leader (section 5.1); leader-only state exists in a leader alone.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "simulation", derive(Hash))]
 pub(crate) enum Role {
     Follower {
         /// The leader of the current term, once it is known.
@@ -29,7 +30,7 @@ pub(crate) enum Role {
 }
 
 /// A leadership transfer under way.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct LeadershipTransfer {
     pub(crate) to: PeerId,
     /// When the transfer times out.
@@ -39,7 +40,7 @@ pub(crate) struct LeadershipTransfer {
 }
 
 /// Why a peer must stop.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum MustStop {
     /// A voter has reported that this peer was removed from the cluster.
     Removed,

@@ -9,7 +9,7 @@ use crate::types::{Index, PeerId, Snapshot, Term};
 
 /// A snapshot transfer to one follower. The handle keeps the snapshot readable even after a newer
 /// one has replaced it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct SnapshotTransfer {
     pub(crate) snapshot: Snapshot,
     /// The offset of the next chunk, in bytes.
@@ -25,7 +25,7 @@ pub(crate) struct SnapshotTransfer {
 }
 
 /// The leader's record of a chunk, kept to interpret the reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct SentChunk {
     pub(crate) term: Term,
     pub(crate) leader_id: PeerId,

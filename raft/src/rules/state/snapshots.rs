@@ -22,7 +22,7 @@ use crate::types::{EntryId, Index, Term};
 pub(crate) const RETRY_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 /// Why a snapshot is taken.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum SnapshotReason {
     /// The log after the last snapshot has more than `limit` bytes.
     LogIsLong { limit: u64 },
@@ -56,7 +56,7 @@ impl SnapshotReason {
 }
 
 /// How far this peer's own snapshot has come.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum Stage {
     #[default]
     None,
@@ -68,7 +68,7 @@ enum Stage {
 }
 
 /// The snapshots that a peer has, writes and receives.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshots {
     /// The current snapshot. It is older than the log's base while a newer one is being written.
     pub(crate) current: Option<Snapshot>,
@@ -78,7 +78,7 @@ pub(crate) struct Snapshots {
 }
 
 /// How much of a leader's snapshot this follower has received.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct Incoming {
     pub(crate) term: Term,
     pub(crate) last_included: EntryId,
@@ -87,7 +87,7 @@ pub(crate) struct Incoming {
 }
 
 /// A snapshot of this peer's own state.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Hash)]
 pub(crate) struct OwnSnapshot {
     stage: Stage,
     /// After a failed snapshot, the time of the next attempt.

@@ -12,7 +12,7 @@ use crate::types::PeerId;
 
 /// This peer's storage id, which identifies its data directory, and what the peer has learned about
 /// the other peers' storage ids since it started.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct StorageIdentity {
     pub(crate) storage_id: StorageId,
     /// The storage id in each peer's latest reply.
@@ -46,7 +46,7 @@ pub(crate) struct StorageIdentity {
 /// The state of the check for a rolled-back data directory. A peer that has just started asks the
 /// voters what it last acknowledged to them. If its disk has less than that, the directory has been
 /// replaced by an older copy.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct RollbackCheck {
     /// The voters that have not replied yet.
     pub(crate) unheard: BTreeSet<PeerId>,
