@@ -17,6 +17,11 @@
 //! catch-up call to a remote replica is outstanding at a time. The next call serves all catch-ups that have begun
 //! meanwhile.
 //!
+//! A long reply may take seconds on a slow link, and the cursor does not advance until it has arrived. Any other poll
+//! would fetch the same events again, and slow the first copy down. So while the transport reports a transfer from a
+//! replica that has an outstanding poll, that poll does not time out, and no other poll is sent to any remote replica.
+//! The transport stops reporting the transfer when no more bytes arrive, so a dead replica is still replaced.
+//!
 //! If the group has a newer ACL than this node, the reader delays pub/sub messages until this node has that ACL too. An
 //! ACL change is acknowledged only when every group has applied it. So a message that is published after the change
 //! never reaches a subscriber that has lost its permission.
@@ -75,11 +80,12 @@ enum PollOutcome {
     Nothing,
 }
 
+/// The read index and the callback of each catch-up request.
+type Callers = Vec<(EntryId, CatchUpCallback)>;
+
 /// The catch-up requests that share one poll.
-#[derive(Default)]
 struct CatchUp {
-    /// Each caller's read index and callback.
-    callers: Vec<(EntryId, CatchUpCallback)>,
+    callers: Callers,
     /// The replicas that have already failed to serve this catch-up.
     failed: BTreeSet<Source>,
 }
@@ -87,11 +93,6 @@ struct CatchUp {
 impl CatchUp {
     fn last_entry(&self) -> Option<EntryId> {
         self.callers.iter().map(|(entry, _)| *entry).max_by_key(|entry| entry.index)
-    }
-
-    fn merge(&mut self, other: Self) {
-        self.callers.extend(other.callers);
-        self.failed.extend(other.failed);
     }
 
     fn end(self, result: &Result<(), ExecuteError>) {
@@ -138,9 +139,11 @@ struct State {
     /// The total number of blocking commands that had started on this node at the last [`FeedReader::maintain`]. If the
     /// total has changed, the node had blocked clients, even if they came and went between two checks.
     waits: u64,
-    /// The catch-ups that have not been sent yet, by replica. A key is present while a catch-up poll to that remote
-    /// replica is outstanding. Its value collects the callers that will share the next poll.
-    next_catch_ups: BTreeMap<Source, CatchUp>,
+    /// The remote replicas that have an outstanding catch-up poll.
+    catch_up_polls: BTreeSet<Source>,
+    /// The catch-ups that wait for the reply to an outstanding poll. Those for which the same replicas have failed
+    /// will share a poll.
+    queued_catch_ups: BTreeMap<BTreeSet<Source>, Callers>,
     /// Whether the group was removed, so that only its final events remain to be read.
     is_draining: bool,
     is_closed: bool,
@@ -191,6 +194,16 @@ impl State {
     fn open_reading(&mut self) -> Option<&mut Reading> {
         self.reading.as_mut().filter(|_| !self.is_closed)
     }
+
+    /// Whether the reply to an outstanding poll may be arriving from one of the `transferring` replicas.
+    fn is_receiving(&self, transferring: &[Source]) -> bool {
+        let long_poll = self.reading.as_ref().and_then(|it| it.poll).map(|(source, _)| source);
+        long_poll.iter().chain(&self.catch_up_polls).any(|source| transferring.contains(source))
+    }
+
+    fn queue(&mut self, CatchUp { callers, failed }: CatchUp) {
+        self.queued_catch_ups.entry(failed).or_default().extend(callers);
+    }
 }
 
 impl FeedReader {
@@ -218,7 +231,8 @@ impl FeedReader {
     pub(super) fn maintain(self: &Arc<Self>, now: Instant) {
         let own = self.own_member();
         let is_own_complete = own.is_some_and(|node| node.replicated.raft().hears_leader());
-        let may_give_up = !self.may_be_receiving_answer(now);
+        self.resume_catch_ups();
+        let transferring = self.transferring_replicas();
 
         let mut state = self.state.lock();
         let waits = self.listeners.waits();
@@ -237,8 +251,9 @@ impl FeedReader {
         if let Some(withholding) = &mut reading.withholding {
             withholding.advance(now);
         }
-        if let Some((source, _)) =
-            reading.poll.take_if(|(_, at)| may_give_up && *at + POLL_TIMEOUT <= now)
+        if let Some((source, _)) = reading
+            .poll
+            .take_if(|(source, at)| *at + POLL_TIMEOUT <= now && !transferring.contains(source))
         {
             reading.search.asked.insert(source);
         }
@@ -246,17 +261,11 @@ impl FeedReader {
         self.follow(now);
     }
 
-    /// Whether the outstanding poll has timed out, but its reply may still be arriving, because a large transfer is in
-    /// progress on the connection to the polled replica.
-    ///
-    /// Polling again would only put a second copy of a long reply on a slow link.
-    fn may_be_receiving_answer(&self, now: Instant) -> bool {
-        let poll = self.state.lock().open_reading().and_then(|reading| reading.poll);
-        let Some((Source::Replica(asked), at)) = poll else { return false };
-        let is_transferring = |(replica, route): &(PeerId, Route)| {
-            *replica == asked && matches!(route, Route::Peer(end) if end.is_transferring())
-        };
-        at + POLL_TIMEOUT <= now && self.leader_cache.replicas().iter().any(is_transferring)
+    /// The remote replicas on whose connections a long message is in transfer.
+    fn transferring_replicas(&self) -> Vec<Source> {
+        let mut replicas = self.leader_cache.replicas();
+        replicas.retain(|(_, route)| matches!(route, Route::Peer(end) if end.is_transferring()));
+        replicas.into_iter().map(|(id, _)| Source::Replica(id)).collect()
     }
 
     fn handle_outage(&self, silence: &mut Stopwatch, now: Instant) {
@@ -314,7 +323,10 @@ impl FeedReader {
         requester.attempts.ask_read_index(move |entry| match entry {
             Ok(entry) => {
                 reader.state.lock().note_use(Instant::now());
-                reader.read_through(CatchUp { callers: vec![(entry, done)], ..CatchUp::default() });
+                reader.read_through(CatchUp {
+                    callers: vec![(entry, done)],
+                    failed: BTreeSet::new(),
+                });
             }
             Err(error) => done(Err(error)),
         });
@@ -333,15 +345,14 @@ impl FeedReader {
             return catch_up.end(&Err(ExecuteError::NoLeader { reason }));
         };
 
-        // If a catch-up poll to this remote replica is outstanding, join the next one. Polls of the local replica are
-        // not combined. They copy no events, so there is little to save. The local replica may also drop a poll without
-        // calling back, which would leave the queued callers waiting.
+        // Polls of the local replica are never queued. They copy no events, so there is little to save. The local
+        // replica may also drop a poll without calling back, which would leave the queued callers waiting.
         if matches!(route, Route::Peer(_)) {
+            let transferring = self.transferring_replicas();
             let mut state = self.state.lock();
-            if let Some(next) = state.next_catch_ups.get_mut(&source) {
-                return next.merge(catch_up);
+            if state.is_receiving(&transferring) || !state.catch_up_polls.insert(source) {
+                return state.queue(catch_up);
             }
-            state.next_catch_ups.insert(source, CatchUp::default());
         }
 
         let reader = Arc::downgrade(self);
@@ -360,20 +371,30 @@ impl FeedReader {
     ) {
         // Advance the cursor first, so that the next poll does not fetch the same events again.
         let outcome = batch.and_then(|it| self.take(source, poll, it).ok());
-        let mut next = self.state.lock().next_catch_ups.remove(&source).unwrap_or_default();
+        self.state.lock().catch_up_polls.remove(&source);
         match outcome {
-            Some(PollOutcome::All) => {
-                self.follow(Instant::now());
-                catch_up.end(&Ok(()));
-            }
+            Some(PollOutcome::All) => catch_up.end(&Ok(())),
             Some(PollOutcome::Nothing) => catch_up.end(&Err(ExecuteError::Busy)),
-            Some(PollOutcome::Part) => next.merge(catch_up),
+            Some(PollOutcome::Part) => self.state.lock().queue(catch_up),
             None => {
                 catch_up.failed.insert(source);
-                self.read_through(catch_up);
+                self.state.lock().queue(catch_up);
             }
         }
-        self.read_through(next);
+        self.resume_catch_ups();
+        if outcome == Some(PollOutcome::All) {
+            self.follow(Instant::now());
+        }
+    }
+
+    /// Sends the polls of the queued catch-ups, or queues them again. This must precede the next long poll, which would
+    /// otherwise keep them waiting for as long as transfers continue.
+    fn resume_catch_ups(self: &Arc<Self>) {
+        let queued = mem::take(&mut self.state.lock().queued_catch_ups);
+        // In reverse order, so that new catch-ups cannot starve those for which a replica has failed.
+        for (failed, callers) in queued.into_iter().rev() {
+            self.read_through(CatchUp { callers, failed });
+        }
     }
 
     /// Builds the poll for the events after the cursor. Returns `None` if the reader is idle or closed.
@@ -419,7 +440,7 @@ impl FeedReader {
         if lacks_users { late.or(replica) } else { replica.or(late) }
     }
 
-    /// Sends the next long poll, unless one is already outstanding at the best replica.
+    /// Sends the next long poll, unless one is already outstanding at the best replica, or a long reply may be arriving.
     fn follow(self: &Arc<Self>, mut now: Instant) {
         while self.ask_next(now) {
             now = Instant::now();
@@ -434,8 +455,13 @@ impl FeedReader {
             return false;
         };
         let next = self.next_source(&asked, lacks_users);
+        let is_remote = matches!(next, Some((_, Route::Peer(_))));
+        let transferring = if is_remote { self.transferring_replicas() } else { Vec::new() };
 
         let mut state = self.state.lock();
+        if state.is_receiving(&transferring) {
+            return false;
+        }
         let Some(reading) = state.open_reading() else { return false };
         let Some((source, route)) = next else {
             self.end_search(reading);
@@ -456,9 +482,11 @@ impl FeedReader {
         let call_has_ended = Arc::clone(&one_has_ended);
         ask(poll, source, &route, move |batch| {
             let Some(reader) = reader.upgrade() else { return };
-            if reader.on_answer((source, now), poll, batch.as_ref()) != PollOutcome::Nothing
-                && call_has_ended.swap(true, Ordering::AcqRel)
-            {
+            let outcome = reader.on_answer((source, now), poll, batch.as_ref());
+            if is_remote {
+                reader.resume_catch_ups();
+            }
+            if outcome != PollOutcome::Nothing && call_has_ended.swap(true, Ordering::AcqRel) {
                 reader.follow(Instant::now());
             }
         });

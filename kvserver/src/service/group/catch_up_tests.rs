@@ -1,6 +1,7 @@
 //! Tests of how many change feed polls a node sends when several catch-ups overlap and the leader is slow to reply. A
 //! catch-up waits until the node has the events of all acknowledged writes.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 
 use oarlock_front_end::listeners::change_feed::FeedBatch;
@@ -19,6 +20,7 @@ struct SlowLeader {
     read_index: Mutex<Index>,
     catch_ups: Mutex<Vec<(Index, Completion)>>,
     other_questions: Mutex<Vec<Completion>>,
+    is_transferring: AtomicBool,
 }
 
 impl End for SlowLeader {
@@ -33,6 +35,10 @@ impl End for SlowLeader {
         let outcome = RequestOutcome::ReadIndex(EntryId::new(*self.read_index.lock(), 1));
         done.complete(codec::encode(&KvReply::Answers(outcome.into())).ok());
     }
+
+    fn is_transferring(&self) -> bool {
+        self.is_transferring.load(Ordering::SeqCst)
+    }
 }
 
 impl SlowLeader {
@@ -46,17 +52,26 @@ impl SlowLeader {
     /// Answers the only unanswered catch-up poll, and returns the log index that it waited for.
     fn answer(&self) -> Index {
         let (through, done) = self.take_question();
-        let batch = FeedBatch {
-            after: 0,
-            through,
-            events: Vec::new(),
-            is_cut_short: false,
-            changes_after: 0,
-            settings_changes: 0,
-        };
-        done.complete(batch.encode(Level::THREE).ok());
+        done.complete(encoded_batch(through));
         through
     }
+
+    /// The number of unanswered polls of either kind.
+    fn open_polls(&self) -> usize {
+        self.catch_ups.lock().len() + self.other_questions.lock().len()
+    }
+}
+
+fn encoded_batch(through: Index) -> Option<Vec<u8>> {
+    let batch = FeedBatch {
+        after: 0,
+        through,
+        events: Vec::new(),
+        is_cut_short: false,
+        changes_after: 0,
+        settings_changes: 0,
+    };
+    batch.encode(Level::THREE).ok()
 }
 
 fn start() -> (GroupClient, Arc<SlowLeader>) {
@@ -101,4 +116,53 @@ fn a_lost_poll_does_not_fail_the_catch_ups_behind_it() {
     assert_eq!(ended(), (0, 1));
     assert_eq!(leader.answer(), 3);
     assert_eq!(ended(), (2, 0));
+}
+
+/// Starts a client whose long poll is outstanding, while the transport reports a transfer.
+fn start_receiving_long_reply() -> (GroupClient, Arc<SlowLeader>) {
+    let (client, leader) = start();
+    let _ended = catch_up(&client, 1);
+    leader.answer();
+    assert_eq!(leader.open_polls(), 1);
+    leader.is_transferring.store(true, Ordering::SeqCst);
+    (client, leader)
+}
+
+#[virtual_time::test]
+fn a_long_message_crosses_the_link_once_while_clients_catch_up() {
+    let (client, leader) = start_receiving_long_reply();
+    let ended = catch_up(&client, 3);
+    client.maintain(Instant::now() + Duration::from_secs(5));
+    assert_eq!(leader.open_polls(), 1);
+
+    // The next reply may be long too, so the catch-up poll is not accompanied by a long poll.
+    let long_poll = leader.other_questions.lock().remove(0);
+    long_poll.complete(encoded_batch(2));
+    client.maintain(Instant::now());
+    assert_eq!(leader.open_polls(), 1);
+
+    assert_eq!(leader.answer(), 4);
+    assert_eq!(ended(), (3, 0));
+    assert_eq!(leader.other_questions.lock().len(), 1);
+}
+
+#[virtual_time::test]
+fn a_long_message_crosses_the_link_once_when_the_leader_changes() {
+    let (client, leader) = start_receiving_long_reply();
+    let replicas = [PeerId(1), PeerId(2)].into();
+    client.hear(LeaderHint { leader: Some((2, PeerId(2))), replicas, ..LeaderHint::default() });
+    client.maintain(Instant::now());
+    assert_eq!(leader.open_polls(), 1);
+}
+
+#[virtual_time::test]
+fn a_catch_up_stops_waiting_for_a_long_reply_when_its_transfer_stalls() {
+    let (client, leader) = start_receiving_long_reply();
+    let ended = catch_up(&client, 1);
+    assert_eq!(leader.open_polls(), 1);
+
+    leader.is_transferring.store(false, Ordering::SeqCst);
+    client.maintain(Instant::now());
+    leader.answer();
+    assert_eq!(ended(), (1, 0));
 }

@@ -253,7 +253,14 @@ impl End for GroupEnd {
         self.ends.upgrade().is_some_and(|ends| ends.nodes.is_connected(self.node))
     }
 
+    /// The transport notices a transfer only after it has lasted for some time. A long change feed reply counts from
+    /// the moment at which it is requested, so that the feed reader does not request it again in that interval.
     fn is_transferring(&self) -> bool {
-        self.ends.upgrade().is_some_and(|ends| ends.nodes.is_transferring(self.node))
+        let fetches_long_reply =
+            |it: &OpenQuestion| it.is_answer_long && (it.node, it.group) == (self.node, self.group);
+        self.ends.upgrade().is_some_and(|ends| {
+            ends.nodes.is_transferring(self.node)
+                || ends.questions.lock().open.values().any(fetches_long_reply)
+        })
     }
 }
