@@ -83,8 +83,13 @@ pub(crate) fn run(arguments: &Arguments) -> bool {
     campaign.failures.is_empty() && is_covered && unchecked.is_empty()
 }
 
-/// Adds the violations of a failed run to `findings`, and prints those that are new.
+/// Prints one line for a failed run, and adds its violations to `findings`.
 fn add_findings(findings: &mut Vec<Finding>, failed: &FailedRun, found_after: Duration) {
+    if let Some(violation) = failed.violations.iter().min_by_key(|it| it.known_bug.is_some()) {
+        let kind = if violation.known_bug.is_some() { "hits a known bug" } else { "FAILS" };
+        println!("seed {} {kind}: {}", failed.seed, violation.message);
+    }
+
     for violation in &failed.violations {
         let symptom = Symptom::of(violation);
         let is_same = |finding: &&mut Finding| match violation.known_bug {
@@ -97,8 +102,6 @@ fn add_findings(findings: &mut Vec<Finding>, failed: &FailedRun, found_after: Du
             continue;
         }
 
-        let kind = if violation.known_bug.is_some() { "hits a known bug" } else { "FAILS" };
-        println!("seed {} {kind}: {}", failed.seed, violation.message);
         let seeds = vec![failed.seed];
         findings.push(Finding { symptom, violation: violation.clone(), found_after, seeds });
     }
