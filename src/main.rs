@@ -32,6 +32,7 @@ struct Cli {
 enum Command {
     Cluster(cmd::cluster::Args),
     Init(cmd::init::Args),
+    Bootstrap(cmd::bootstrap::Args),
     Serve(Box<cmd::serve::Args>),
     Gateway(cmd::gateway::Args),
     Status(cmd::status::Args),
@@ -70,6 +71,7 @@ fn main() -> ExitCode {
     let result = match Cli::parse_from(arguments).command {
         Command::Cluster(args) => cmd::cluster::run(&args),
         Command::Init(args) => cmd::init::run(&args),
+        Command::Bootstrap(args) => cmd::bootstrap::run(&args),
         Command::Serve(args) => cmd::serve::run(&args),
         Command::Gateway(args) => cmd::gateway::run(&args),
         Command::Status(args) => cmd::status::run(&args),

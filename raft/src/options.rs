@@ -32,8 +32,10 @@ pub struct Options {
     pub no_op_on_election: bool,
     /// Whether a peer with an empty log may bootstrap a new cluster with the other voters.
     ///
-    /// Set it to false once the cluster exists: a peer that has lost its data directory then waits
-    /// for a leader.
+    /// If it is true, a majority of peers that have lost their data directories bootstrap a second
+    /// cluster while the peers with the data are down. If it is false, they wait for a leader. So in
+    /// production, set it to true only for the first start. A program that uses `oarlock-node` can
+    /// always set it to false, and call `permit_bootstrap` before the first start.
     /// Default: true.
     pub may_found: bool,
     /// Has no effect, and is kept for programs that set it. A leader always confirms its leadership

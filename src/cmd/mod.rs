@@ -1,6 +1,7 @@
 //! The subcommands, a file or a folder each. The parts that they share are in [`shared`].
 
 pub(crate) mod backup;
+pub(crate) mod bootstrap;
 pub(crate) mod cluster;
 pub(crate) mod gateway;
 pub(crate) mod group;

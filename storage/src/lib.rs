@@ -65,6 +65,8 @@ mod tests;
 
 pub use bytes::SnapshotBytes;
 #[doc(hidden)]
+pub use disk::bootstrap_permit::BootstrapPermit;
+#[doc(hidden)]
 pub use disk::directory::{DISCOVERY_FILE, SET_ASIDE_PREFIX};
 pub use disk::{DiskOptions, DiskPersister};
 pub use entry::{Entry, EntryId, HardState};

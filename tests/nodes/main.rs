@@ -6,6 +6,7 @@ mod edited_lists;
 mod mistakes;
 mod own_transport;
 mod recovery;
+mod strict_bootstrap;
 mod verify;
 mod waits;
 

@@ -76,6 +76,34 @@ fn two_nodes_without_directories_do_not_bootstrap_a_second_cluster() {
 }
 
 #[virtual_time::test]
+fn two_empty_strict_nodes_wait_while_the_node_with_the_data_is_down() {
+    let start = Start { args: vec!["--no-bootstrap".to_owned()], ..Start::default() };
+    let mut nodes = Nodes::start_in(tempfile::tempdir().expect("a temporary directory"), start);
+    let said = wait_for("what to do", || trouble(&nodes, 1));
+    assert!(said.contains("oarlock bootstrap --dir"), "{said}");
+    wait_for("the same advice from `health`", || {
+        let health = run(&["health", "--addr", &nodes.client_addr(1)]);
+        String::from_utf8_lossy(&health.stdout).contains("oarlock bootstrap --dir").then_some(())
+    });
+    assert!(nodes.log(1).text().contains("oarlock bootstrap --dir"));
+
+    for id in 1..=3 {
+        nodes.kill(id);
+        run_ok(&["bootstrap", "--dir", nodes.dir_of(id).to_str().expect("text")]);
+    }
+    (1..=3).for_each(|id| nodes.start_node(id));
+    wait_for("a write", || nodes.redis(1).set::<_, _, ()>("key", "value").ok());
+
+    (1..=3).for_each(|id| nodes.kill(id));
+    for id in [2, 3] {
+        fs::remove_dir_all(nodes.dir_of(id)).expect("its directory");
+        nodes.start_node(id);
+    }
+    wait_for("what is wrong", || trouble(&nodes, 2));
+    assert!(nodes.redis(2).set::<_, _, ()>("key", "other").is_err(), "an empty store was filled");
+}
+
+#[virtual_time::test]
 fn a_node_detects_that_its_directory_was_rolled_back_to_an_older_copy() {
     let (mut nodes, leader) = founded();
     let id = leader % 3 + 1;

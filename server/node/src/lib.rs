@@ -71,6 +71,7 @@ mod site;
 
 pub use backup_error::BackupError;
 pub use execute_error::{ExecuteError, InDoubt};
+pub use new_cluster::permit_bootstrap;
 #[doc(hidden)]
 pub use new_cluster::{BACKUP_NODE_ID, begin_new_cluster};
 pub use node::Node;

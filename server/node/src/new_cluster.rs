@@ -1,18 +1,43 @@
-//! Turns the data of one node, or of a backup, into the data of a new cluster's first node.
+//! Prepares the data directories of a new cluster: permits empty ones to bootstrap it, or turns the data of one node,
+//! or of a backup, into the data of its first node.
 //!
-//! `oarlock log new-cluster`, `oarlock restore`, and the library's `recover` and `restore` all use this module.
+//! `oarlock log new-cluster`, `oarlock restore`, and the library's `recover` and `restore` all use that conversion.
 
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use oarlock_raft::{
     Entry, NewClusterError, PeerId, Snapshot, Term, adopt_history, first_of_new_cluster,
 };
-use oarlock_storage::Identity;
+use oarlock_storage::{BootstrapPermit, Identity, StorageError};
 
 use crate::site::cluster_id_of;
 
 /// The node id that is recorded in a backup's directory. No running node has this id, because ids begin at 1.
 pub const BACKUP_NODE_ID: u64 = 0;
+
+/// Permits the next [start](crate::Node::start) of the node in `dir` to bootstrap a new cluster, although its
+/// [`may_found`](crate::Options::may_found) is false. Creates `dir` if it does not exist.
+///
+/// Call this for every initial member, and only when an operator asks for a new cluster. The permission is a file in
+/// `dir` which the next start deletes, so a node that loses its directory does not have it. It has no effect on a node
+/// that has data, or that reaches a member with data. It cannot protect the data of a member that is down.
+///
+/// ```
+/// use oarlock_node::{ReplicatedOptions, permit_bootstrap};
+///
+/// # let temp = tempfile::tempdir()?;
+/// # let dir = temp.path().join("node-1");
+/// if std::env::args().any(|argument| argument == "--bootstrap") {
+///     permit_bootstrap(&dir)?;
+/// }
+/// let mut options = ReplicatedOptions::default();
+/// options.raft.may_found = false;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub fn permit_bootstrap(dir: impl AsRef<Path>) -> Result<(), StorageError> {
+    BootstrapPermit::in_dir(dir.as_ref()).grant()
+}
 
 /// Rewrites the `snapshot` and `entries` of an existing directory so that `first`, at `address`, is the only member.
 ///

@@ -47,7 +47,8 @@ pub struct Config {
     pub sentinel_addr: Option<String>,
     /// Whether Redis Cluster clients see a single master for all slots, regardless of the number of groups.
     pub shows_one_master: bool,
-    /// Whether a node with an empty directory may bootstrap a new cluster. Default: `true`.
+    /// Whether a node with an empty directory may bootstrap a new cluster. If not, it does so only after
+    /// [`permit_bootstrap`](oarlock_node::permit_bootstrap). Default: `true`.
     pub may_bootstrap: bool,
     /// Prevents the cluster from upgrading beyond this feature level.
     pub hold_level: Option<Level>,

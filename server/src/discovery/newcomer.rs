@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use oarlock_storage::BootstrapPermit;
+
 use super::exchange::{ReportClient, ReportService};
 use super::notice::Notice;
 use super::record::Record;
@@ -41,7 +43,8 @@ impl Newcomer<'_> {
             Ok(objection) => (objection, None),
             Err(error) => (None, Some(error.to_string())),
         };
-        let may_bootstrap = self.config.may_bootstrap && objection.is_none();
+        // The permission stays in the directory until Raft starts, because Raft's own bootstrap needs it too.
+        let permit = BootstrapPermit::in_dir(&self.config.dir);
         let mut leaders = BTreeSet::new();
         loop {
             let look_up_error = self.reports.refresh_list(self.members);
@@ -53,6 +56,8 @@ impl Newcomer<'_> {
             self.reports.update(|report| report.stays_out = stays_out(&own, &replies));
 
             let is_proposal_overdue = stepped_at.elapsed() >= self.members.remove_after;
+            let may_bootstrap =
+                (self.config.may_bootstrap || permit.is_granted()) && objection.is_none();
             let circumstances = Circumstances { may_bootstrap, is_proposal_overdue };
             let step = next_step(&own, &replies, circumstances);
             if !matches!(step, Step::Wait(_)) {
@@ -143,11 +148,13 @@ impl Newcomer<'_> {
                 "most nodes with which it had agreed to bootstrap are gone, and may hold data. Bring \
                  their directories back. {start_over}"
             ),
-            Obstacle::NoCluster => {
-                "it may not bootstrap (--no-bootstrap), and no listed node has a \
-                                    cluster. Start the nodes that have their directories"
-                    .to_owned()
-            }
+            Obstacle::NoCluster => format!(
+                "it may not bootstrap (--no-bootstrap), and no listed node has a cluster. If the cluster exists \
+                 already, start the nodes that have their directories. Only if this is the first start of a new \
+                 cluster, run this on every machine, as the user that runs the node: {} bootstrap --dir {}",
+                self.config.program,
+                self.config.dir.display()
+            ),
             Obstacle::KnowsCluster(address) => format!(
                 "the node at {address} knows of an existing cluster, but no listed node of that cluster is \
                  reachable. Start the nodes that have their directories. {start_over}"

@@ -7,7 +7,7 @@ use oarlock_kvserver::{KvExtras, KvOptions};
 use oarlock_node::{SiteOptions, StartError};
 use oarlock_raft::{Cluster, Options, PeerId};
 use oarlock_shards::node::ShardedNode;
-use oarlock_storage::{DiskOptions, DiskPersister};
+use oarlock_storage::{BootstrapPermit, DiskOptions, DiskPersister};
 
 use super::member_list::MemberList;
 use crate::admin::join::{self, Caller};
@@ -54,8 +54,10 @@ impl Groups {
         persister: DiskPersister,
         schedule: &Schedule,
     ) -> Result<Self, Error> {
-        let objection = objection(config, own, &persister);
-        let may_found = config.may_bootstrap && objection.is_none();
+        let is_permitted = BootstrapPermit::in_dir(&config.dir).take().map_err(StartError::from)?;
+        let may_bootstrap = config.may_bootstrap || is_permitted;
+        let objection = objection(config, own, &persister, may_bootstrap);
+        let may_found = may_bootstrap && objection.is_none();
         let options = KvOptions {
             raft: Options { may_found, ..Options::default() },
             client_addrs: list.client_addrs(own.id, &own.client_addr),
@@ -92,12 +94,17 @@ impl Groups {
 
 /// Returns the reason why this empty node must not bootstrap a cluster, if it otherwise would. A node with a member
 /// list has already made this check, before it got its id.
-fn objection(config: &Config, own: &FixedMembers, persister: &DiskPersister) -> Option<String> {
+fn objection(
+    config: &Config,
+    own: &FixedMembers,
+    persister: &DiskPersister,
+    may_bootstrap: bool,
+) -> Option<String> {
     let is_founder = persister.is_blank() && own.join.is_none() && !config.has_listed_members();
     let checked = is_founder.then(|| objection_to_bootstrap(config))?;
     let unchecked = UncheckedBootstrap::new(&config.dir);
     match &checked {
-        Err(error) if config.may_bootstrap => unchecked.record(&error.to_string()),
+        Err(error) if may_bootstrap => unchecked.record(&error.to_string()),
         _ => unchecked.clear(),
     }
     let why = checked.ok()??;

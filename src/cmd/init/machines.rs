@@ -12,6 +12,9 @@ const SETTINGS: &str = include_str!("oarlock.toml");
 /// The settings of a gateway, whose list of nodes is empty.
 const GATEWAY_SETTINGS: &str = include_str!("gateway.toml");
 
+/// The setting that `--no-bootstrap` adds.
+const NO_BOOTSTRAP: &str = "no-bootstrap = true";
+
 const CLIENT_PORT: u16 = 7001;
 const PEER_PORT_SUFFIX: &str = ":7101";
 
@@ -112,6 +115,30 @@ pub(super) fn parse_host(text: &str) -> Result<String, String> {
          on one machine, use `oarlock cluster`",
     )?;
     Ok(host.trim_matches(['[', ']']).to_owned())
+}
+
+/// Whether the `oarlock.toml` in `text` has the line that [`with_no_bootstrap`] adds.
+pub(super) fn has_no_bootstrap(text: &str) -> bool {
+    text.lines().any(|line| line == NO_BOOTSTRAP)
+}
+
+/// Sets `no-bootstrap` in the `oarlock.toml` in `text`, and removes any other value of that setting.
+///
+/// The line is inserted after the file's opening comment. At the end of an edited file, it could become part of a table.
+pub(super) fn with_no_bootstrap(text: &str) -> String {
+    if has_no_bootstrap(text) {
+        return text.to_owned();
+    }
+
+    let is_other_value = |line: &str| {
+        let key = line.split_once('=').map(|(key, _)| key.trim().to_lowercase().replace('_', "-"));
+        key.as_deref() == Some("no-bootstrap")
+    };
+    let mut lines: Vec<_> = text.lines().filter(|line| !is_other_value(line)).collect();
+    let at = lines.iter().take_while(|line| line.starts_with('#')).count();
+    let comment = "# Empty nodes form a new cluster only after `oarlock bootstrap`.";
+    lines.splice(at..at, ["", comment, NO_BOOTSTRAP]);
+    lines.join("\n") + "\n"
 }
 
 /// Updates a generated settings file, unless the operator has edited one of its settings.

@@ -24,7 +24,9 @@ use self::directory::{
     MEMBERS, NODE_CERTIFICATE, NODE_KEY, SETTINGS,
 };
 use self::first_site::FirstSite;
-use self::machines::{Machines, parse_host, update_unless_edited};
+use self::machines::{
+    Machines, has_no_bootstrap, parse_host, update_unless_edited, with_no_bootstrap,
+};
 use super::shared::shell::quoted;
 
 /// Each user with its ACL command rules. `app` is denied `@dangerous`, except for commands that client libraries call.
@@ -56,6 +58,10 @@ pub(crate) struct Args {
     /// Let clients connect without TLS. Their passwords and data are then sent unencrypted.
     #[arg(long, conflicts_with = "tls_name")]
     no_tls: bool,
+    /// Make the nodes wait for `oarlock bootstrap` before they form a new cluster. Machines that
+    /// have all lost their disks then never form an empty one. Later runs keep this setting.
+    #[arg(long)]
+    no_bootstrap: bool,
     /// Set up a second site, for a standby. It gets the keys, passwords and settings in the first
     /// site's directory FIRST, but only the machines in --members.
     #[arg(long, value_name = "FIRST", requires = "members", conflicts_with = "no_tls")]
@@ -90,7 +96,10 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
 
     let earlier = Machines::listed_in(&dir)?;
     let machines = if args.members.is_empty() { &earlier } else { &given };
-    let settings = Settings::choose(&dir, &earlier, machines, args.no_tls)?;
+    let mut settings = Settings::choose(&dir, &earlier, machines, args.no_tls)?;
+    if args.no_bootstrap {
+        settings.text = with_no_bootstrap(&settings.text);
+    }
 
     write_certificate(&dir, machines.hosts().iter().chain(&args.tls_name))?;
     if machines.hosts().is_empty() {
@@ -108,7 +117,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     if first_site.is_some() {
         return Ok(say(next_steps_at_second_site(&args.dir))?);
     }
-    Ok(say(next_steps(&args.dir, machines, settings.has_tls, is_new))?)
+    Ok(say(next_steps(&args.dir, machines, &settings, is_new))?)
 }
 
 fn write_keys(dir: &Directory) -> anyhow::Result<()> {
@@ -225,8 +234,10 @@ impl Settings {
             path.display()
         );
 
-        let before = earlier.settings(has_tls);
-        let wanted = machines.settings(has_tls);
+        let [before, wanted] = [earlier, machines].map(|machines| {
+            let generated = machines.settings(has_tls);
+            if has_no_bootstrap(&text) { with_no_bootstrap(&generated) } else { generated }
+        });
         if let Some(text) = update_unless_edited(&text, &before, &wanted) {
             return Ok(Self { text, has_tls });
         }
@@ -270,7 +281,7 @@ fn environment(dir: &Directory, machines: &Machines, has_tls: bool) -> String {
     )
 }
 
-fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> String {
+fn next_steps(dir: &Path, machines: &Machines, settings: &Settings, is_new: bool) -> String {
     let [folder, gateway, environment, password, authority] =
         ["node", "gateway", ENVIRONMENT, APP_PASSWORD, AUTHORITY_CERTIFICATE]
             .map(|it| quoted(dir.join(it)));
@@ -288,14 +299,20 @@ fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> S
     }
 
     let addr = &machines.client_addrs()[0];
-    let (scheme, trust) = if has_tls {
+    let bootstrap = if has_no_bootstrap(&settings.text) {
+        "\n\nThen type this on each machine, but never on one that you replace or add later:\n\n  \
+         sudo -u oarlock oarlock bootstrap --dir /var/lib/oarlock/node"
+    } else {
+        ""
+    };
+    let (scheme, trust) = if settings.has_tls {
         ("rediss", format!(", and trust {authority}"))
     } else {
         ("redis", String::new())
     };
     format!(
         "These are the files of a new cluster, so run this on no other machine. A cluster that exists \
-         keeps its users.\nCopy the folder {folder} to each machine, and type there:\n\n{start}\n\n{check}\n\n\
+         keeps its users.\nCopy the folder {folder} to each machine, and type there:\n\n{start}{bootstrap}\n\n{check}\n\n\
          Copy the folder {gateway} to each machine of your applications, and type there:\n\n  \
          sudo install -D -g oarlock-gateway -m 640 -t /etc/oarlock-gateway gateway/*\n  \
          sudo systemctl enable --now oarlock-gateway\n\n\

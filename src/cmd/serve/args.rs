@@ -73,8 +73,8 @@ pub(crate) struct Args {
     /// command line, even if no node answers at this address.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address, conflicts_with = "peers")]
     join: Option<String>,
-    /// Never bootstrap a new cluster: the cluster exists already. If this node's directory is
-    /// empty, the node waits for a leader.
+    /// Bootstrap a new cluster only after `oarlock bootstrap` has permitted it. Until then, a
+    /// node with an empty directory waits for the leader of an existing cluster.
     #[arg(long)]
     no_bootstrap: bool,
     /// Another name for --no-bootstrap.

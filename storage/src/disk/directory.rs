@@ -21,6 +21,8 @@ const IDENTITY: &str = "IDENTITY";
 /// The marker file that exists while this replica's state is known to have diverged from the other
 /// replicas. It is empty, so that it needs no data block on a full disk.
 pub(crate) const DIVERGED: &str = "DIVERGED";
+/// The marker file that permits one bootstrap of a cluster: see `bootstrap_permit.rs`.
+pub(crate) const BOOTSTRAP: &str = "BOOTSTRAP";
 /// The suffix of temporary files.
 pub(crate) const TEMP_SUFFIX: &str = ".tmp";
 
@@ -138,7 +140,7 @@ pub(crate) fn check_has_no_data(files: &Files) -> Result<(), StorageError> {
         if LockFile::is_name(&name) || name.ends_with(TEMP_SUFFIX) || name == "lost+found" {
             continue;
         }
-        if name == DISCOVERY_FILE || name.starts_with(SET_ASIDE_PREFIX) {
+        if name == DISCOVERY_FILE || name == BOOTSTRAP || name.starts_with(SET_ASIDE_PREFIX) {
             continue;
         }
         let is_blank = match name.as_str() {

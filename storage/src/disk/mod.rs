@@ -48,6 +48,7 @@
 //! would acknowledge data that a power failure erases. The directory must be opened again, and
 //! `recovery` then rewrites the data that is in doubt.
 
+pub(crate) mod bootstrap_permit;
 pub(crate) mod directory;
 pub(crate) mod files;
 pub(crate) mod lock_file;

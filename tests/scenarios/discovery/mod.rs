@@ -125,6 +125,44 @@ fn two_wiped_nodes_wait_for_the_third_and_never_bootstrap_a_second_cluster() {
 }
 
 #[virtual_time::test]
+fn strict_nodes_bootstrap_once_on_request_and_wait_after_all_disks_are_lost() {
+    let mut machines = three_machines();
+    let dirs = [0, 1, 2].map(|machine| machines.dir_of(machine).display().to_string());
+    let start_empty = |machines: &mut Cluster, machine: usize| {
+        drop(fs::remove_dir_all(&dirs[machine]));
+        start(machines, machine, &["--no-bootstrap"]);
+    };
+    let start_all_empty_and_see_them_wait = |machines: &mut Cluster| {
+        (0..3).for_each(|machine| start_empty(machines, machine));
+        for (machine, dir) in dirs.iter().enumerate() {
+            machines.log(machine).wait_for(&format!("bootstrap --dir {dir}"));
+        }
+    };
+
+    start_all_empty_and_see_them_wait(&mut machines);
+    for dir in &dirs {
+        run_ok(&["bootstrap", "--dir", dir]);
+    }
+    settled(&machines);
+    machines.ask(0, &["put", "key", "kept"]).unwrap();
+    assert!(!machines.dir_of(0).join("BOOTSTRAP").exists());
+
+    // A node that gets the permission by mistake joins the existing cluster.
+    machines.kill(2);
+    fs::remove_dir_all(&dirs[2]).unwrap();
+    run_ok(&["bootstrap", "--dir", &dirs[2]]);
+    start(&mut machines, 2, &["--no-bootstrap"]);
+    assert_eq!(settled(&machines)[2], 4);
+    assert_eq!(machines.ask(2, &["get", "key"]).unwrap(), "kept\n");
+
+    (0..3).for_each(|machine| machines.kill(machine));
+    start_all_empty_and_see_them_wait(&mut machines);
+
+    let other_files = run(&["bootstrap", "--dir", machines.dir().to_str().unwrap()]);
+    assert!(String::from_utf8_lossy(&other_files.stderr).contains("which is not Oarlock's"));
+}
+
+#[virtual_time::test]
 fn directories_made_with_ids_start_at_new_addresses_all_at_once() {
     let mut nodes = Nodes::start();
     let addr = nodes.client_addr(nodes.leader());

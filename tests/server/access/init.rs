@@ -103,6 +103,27 @@ fn a_later_run_keeps_keys_names_and_edits() {
 }
 
 #[test]
+fn no_bootstrap_is_written_only_on_request_and_later_runs_keep_it() {
+    let root = tempfile::tempdir().unwrap();
+    let [strict, plain] = ["strict", "plain"].map(|name| root.path().join(name));
+    let settings = |dir: &Path| read(dir, "node/oarlock.toml");
+    let names_the_step =
+        |output: Output| String::from_utf8(output.stdout).unwrap().contains("bootstrap --dir");
+
+    assert!(!names_the_step(init(&plain, "--members a,b,c")));
+    assert!(!settings(&plain).contains("no-bootstrap"));
+    assert!(names_the_step(init(&strict, "--members a,b,c --no-bootstrap")));
+
+    assert!(!names_the_step(init(&strict, "--members a,b,c,d,e,f")));
+    assert!(settings(&strict).contains("\nno-bootstrap = true\n"));
+    assert!(settings(&strict).contains("\nexpect = 4\n"));
+    for _ in 0..2 {
+        assert_done(&init(&plain, "--members a,b,c,d,e,f --no-bootstrap"));
+        assert_eq!(settings(&plain), settings(&strict));
+    }
+}
+
+#[test]
 fn a_second_site_shares_keys_and_edits_but_counts_only_its_own_machines() {
     let root = tempfile::tempdir().unwrap();
     let [first, second] = ["first", "second"].map(|name| root.path().join(name));

@@ -74,9 +74,11 @@ impl HealthIssue {
                 )
             }
             Self::WaitsForCluster { founded_by, .. } if *founded_by == me => format!(
-                "node {me} has an empty directory, and may not bootstrap because its cluster exists \
-                 already. It waits for a leader. If a majority has lost its directories, go on from \
-                 a remaining one: oarlock log new-cluster"
+                "node {me} has an empty directory, and may not bootstrap a cluster, so it waits for a leader. If the \
+                 cluster exists already, start the nodes that have its data. If a majority has lost its directories, \
+                 go on from a remaining one: oarlock log new-cluster. Only if this is the first start of a new \
+                 cluster, run `oarlock bootstrap --dir DIR` for every node (in a program of your own, call \
+                 permit_bootstrap), and restart the nodes"
             ),
             Self::WaitsForCluster { founded_by, voters } => format!(
                 "node {me} was started with an empty directory as one of the nodes {}, but node {founded_by} has the \

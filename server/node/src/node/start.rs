@@ -8,7 +8,7 @@ use oarlock_raft::{
 use oarlock_rpc::Router;
 use oarlock_rpc::codec::Wire;
 use oarlock_sessions::Numbers;
-use oarlock_storage::Persister;
+use oarlock_storage::{BootstrapPermit, Persister};
 use oarlock_sync::threads::ThreadSupervisor;
 
 use super::Node;
@@ -43,10 +43,11 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
     pub fn start(
         site: &SiteOptions,
         machine: M,
-        options: ReplicatedOptions,
+        mut options: ReplicatedOptions,
     ) -> Result<Self, StartError> {
         let _entered = ThreadSupervisor::default().enter();
         let (cluster, persister, listener) = Site::prepare(site)?.split();
+        options.raft.may_found |= BootstrapPermit::in_dir(&site.dir).take()?;
         let mut node = Self::open(site.id, cluster, Box::new(persister), machine, options)?;
         node.cluster_id = Some(listener.identity().cluster_id);
         node.server = Some(listener.serve(node.service())?);
