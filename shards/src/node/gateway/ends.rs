@@ -8,9 +8,9 @@
 //! added to the filter while a poll is outstanding, the reply may lack its events. That reply is therefore discarded,
 //! and the poll is sent again from the same log index.
 //!
-//! A long reply may take seconds on a slow link, and the filter may grow during every such transfer. The gateway would
-//! then never advance in the feed. So after a long reply was discarded, the poll is sent without a filter, and its next
-//! reply is valid however the filter grows. That reply may contain unneeded events, but no more than one batch of them.
+//! A long reply may take seconds on a slow link, and the filter may grow during every such transfer. Discarding it
+//! would waste the link. So if a node denies a poll because its reply is long, the poll is repeated without a filter,
+//! and that reply is valid however the filter grows. It may contain unneeded events, but no more than one batch of them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -27,7 +27,8 @@ use super::nodes::Nodes;
 use crate::config::GroupId;
 use crate::node::back_pressure::ASK_INTERVAL;
 
-/// The version of a poll that is sent with [`Interest::everything`]. No version of the gateway's filter is newer.
+/// The version of a poll whose long reply is being fetched with [`Interest::everything`]. No version of the gateway's
+/// filter is newer, so such a poll is never resent.
 const UNFILTERED: u64 = u64::MAX;
 
 /// The state that the ends of all groups share.
@@ -53,9 +54,6 @@ struct OpenQuestion {
     args: Vec<u8>,
     /// The version of the `Interest` with which the poll was last sent.
     version: Option<u64>,
-    /// Whether the poll was repeated on the connection for bulk transfers, because its reply is long. The poll is not
-    /// resent meanwhile, because a second copy of the long reply would queue behind the first.
-    is_answer_long: bool,
     done: Completion,
 }
 
@@ -153,16 +151,21 @@ impl GroupEnds {
     }
 
     /// Sends the change feed poll `id` with the current `Interest` filter. Does nothing if the poll was already sent
-    /// with that version of the filter or without a filter, or if a long reply to it is being fetched.
+    /// with that version of the filter, or without a filter.
     fn ask(self: &Arc<Self>, id: u64) {
-        self.ask_with(id, || self.listeners.interest.get());
+        self.ask_with(id, FEED_POLL, || self.listeners.interest.get());
     }
 
-    /// Like [`ask`](Self::ask), with the filter and the version that `filter` returns.
-    fn ask_with(self: &Arc<Self>, id: u64, filter: impl FnOnce() -> (Interest, u64)) {
+    /// Like [`ask`](Self::ask), with `method`, and with the filter and the version that `filter` returns.
+    fn ask_with(
+        self: &Arc<Self>,
+        id: u64,
+        method: Method,
+        filter: impl FnOnce() -> (Interest, u64),
+    ) {
         let mut questions = self.questions.lock();
         let (interest, version) = filter();
-        let is_due = |it: &&mut OpenQuestion| it.version < Some(version) && !it.is_answer_long;
+        let is_due = |it: &&mut OpenQuestion| it.version < Some(version);
         let Some(open) = questions.open.get_mut(&id).filter(is_due) else { return };
         open.version = Some(version);
         let (node, question) =
@@ -170,28 +173,12 @@ impl GroupEnds {
         drop(questions);
 
         let args = codec::encode(&question).expect("an interest has a fixed size");
-        self.send_question((id, version), node, FEED_POLL, args);
-    }
-
-    fn send_question(
-        self: &Arc<Self>,
-        (id, version): (u64, u64),
-        node: PeerId,
-        method: Method,
-        args: Vec<u8>,
-    ) {
         let ends = Arc::downgrade(self);
-        let same_args = args.clone();
         let done = Completion::with_denial(move |verdict| match (verdict, ends.upgrade()) {
             (Err(_), Some(ends)) if method == FEED_POLL => {
-                if ends.set_answer_long((id, version), true) {
-                    ends.send_question((id, version), node, LONG_FEED_POLL, same_args);
-                }
+                ends.ask_with(id, LONG_FEED_POLL, || (Interest::everything(), UNFILTERED));
             }
-            (verdict, Some(ends)) => {
-                ends.set_answer_long((id, version), false);
-                ends.on_feed_reply((id, version), method, verdict.unwrap_or_default());
-            }
+            (verdict, Some(ends)) => ends.on_feed_reply(id, version, verdict.unwrap_or_default()),
             (_, None) => {}
         });
         if let Some(end) = self.nodes.end_to(node) {
@@ -199,28 +186,12 @@ impl GroupEnds {
         }
     }
 
-    /// Sets `is_answer_long`. Returns false, and changes nothing, if the poll has completed or was resent with a newer
-    /// `Interest`.
-    fn set_answer_long(&self, (id, version): (u64, u64), is_long: bool) -> bool {
-        let mut questions = self.questions.lock();
-        let open = questions.open.get_mut(&id).filter(|it| it.version == Some(version));
-        open.map(|it| it.is_answer_long = is_long).is_some()
-    }
-
     /// Completes the poll `id`. A reply for an older `version` of the `Interest` may lack events, so in that case the
-    /// poll is resent instead. If that reply was long, the poll is resent without a filter.
-    fn on_feed_reply(
-        self: &Arc<Self>,
-        (id, version): (u64, u64),
-        method: Method,
-        reply: Option<Vec<u8>>,
-    ) {
+    /// poll is resent instead.
+    fn on_feed_reply(self: &Arc<Self>, id: u64, version: u64, reply: Option<Vec<u8>>) {
         if version < self.listeners.interest.version()
             && !NodeMistake::TakesNewsOfOldInterest.is_made()
         {
-            if method == LONG_FEED_POLL && reply.is_some() {
-                return self.ask_with(id, || (Interest::everything(), UNFILTERED));
-            }
             return self.ask(id);
         }
         let answered = self.questions.lock().open.remove(&id);
@@ -235,14 +206,7 @@ impl End for GroupEnd {
         let Self { node, group, .. } = *self;
         match self.ends.upgrade() {
             Some(ends) if method == KV_FEED_POLL => {
-                ends.open_question(OpenQuestion {
-                    node,
-                    group,
-                    args,
-                    version: None,
-                    is_answer_long: false,
-                    done,
-                });
+                ends.open_question(OpenQuestion { node, group, args, version: None, done });
             }
             Some(ends) => ends.call((node, group), method, args, done),
             None => {}
@@ -256,8 +220,9 @@ impl End for GroupEnd {
     /// The transport notices a transfer only after it has lasted for some time. A long change feed reply counts from
     /// the moment at which it is requested, so that the feed reader does not request it again in that interval.
     fn is_transferring(&self) -> bool {
-        let fetches_long_reply =
-            |it: &OpenQuestion| it.is_answer_long && (it.node, it.group) == (self.node, self.group);
+        let fetches_long_reply = |it: &OpenQuestion| {
+            it.version == Some(UNFILTERED) && (it.node, it.group) == (self.node, self.group)
+        };
         self.ends.upgrade().is_some_and(|ends| {
             ends.nodes.is_transferring(self.node)
                 || ends.questions.lock().open.values().any(fetches_long_reply)
