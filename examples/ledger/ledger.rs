@@ -1,4 +1,4 @@
-//! A state machine whose state is in a redb database, together with its applied index.
+//! A state machine whose state is in a redb database, together with its applied index and its cluster's id.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,6 +8,7 @@ use redb::{Database, Error, ReadableDatabase, ReadableTable, TableDefinition, Wr
 
 const BALANCES: TableDefinition<&str, u64> = TableDefinition::new("balances");
 const APPLIED: TableDefinition<(), Index> = TableDefinition::new("applied");
+const CLUSTER: TableDefinition<(), u64> = TableDefinition::new("cluster");
 
 /// The panic message for a database error. A panic stops only this node, and the other nodes continue. Returning the
 /// error as the command's result would be wrong: this replica would skip a command that the others apply, and diverge.
@@ -18,7 +19,11 @@ pub(crate) struct Deposit(pub(crate) String, pub(crate) u64);
 impl Wire for Deposit {}
 
 #[derive(Debug)]
-pub(crate) struct Ledger(Database);
+pub(crate) struct Ledger {
+    database: Database,
+    /// The cluster of the node that runs this ledger.
+    cluster_id: Option<u64>,
+}
 
 impl Ledger {
     pub(crate) fn open(file: &Path) -> Result<Self, Error> {
@@ -26,33 +31,37 @@ impl Ledger {
         let transaction = database.begin_write()?;
         transaction.open_table(BALANCES)?;
         transaction.open_table(APPLIED)?;
+        transaction.open_table(CLUSTER)?;
         transaction.commit()?;
-        Ok(Self(database))
+        Ok(Self { database, cluster_id: None })
     }
 
     pub(crate) fn balances(&self) -> Result<BTreeMap<String, u64>, Error> {
         let mut balances = BTreeMap::new();
-        for row in self.0.begin_read()?.open_table(BALANCES)?.iter()? {
+        for row in self.database.begin_read()?.open_table(BALANCES)?.iter()? {
             let (account, balance) = row?;
             balances.insert(account.value().to_owned(), balance.value());
         }
         Ok(balances)
     }
 
-    fn stored_index(&self) -> Result<Index, Error> {
-        Ok(self.0.begin_read()?.open_table(APPLIED)?.get(())?.map_or(0, |index| index.value()))
+    fn stored(&self, table: TableDefinition<'_, (), u64>) -> Result<Option<u64>, Error> {
+        Ok(self.database.begin_read()?.open_table(table)?.get(())?.map(|it| it.value()))
     }
 
-    /// Runs `change` and stores `index` as the applied index, in one database transaction. After a crash, the database
-    /// therefore has either both or neither.
+    /// Runs `change` and stores `index` as the applied index, with the cluster that it refers to, in one database
+    /// transaction. After a crash, the database therefore has either all of these or none.
     fn write<T>(
         &self,
         index: Index,
         change: impl FnOnce(&WriteTransaction) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let transaction = self.0.begin_write()?;
+        let transaction = self.database.begin_write()?;
         let result = change(&transaction)?;
         transaction.open_table(APPLIED)?.insert((), index)?;
+        if let Some(cluster_id) = self.cluster_id {
+            transaction.open_table(CLUSTER)?.insert((), cluster_id)?;
+        }
         transaction.commit()?;
         Ok(result)
     }
@@ -64,7 +73,15 @@ impl StateMachine for Ledger {
     type Output = u64;
 
     fn applied_index(&self) -> Option<Index> {
-        Some(self.stored_index().expect(WORKS))
+        Some(self.stored(APPLIED).expect(WORKS).unwrap_or(0))
+    }
+
+    fn applied_cluster_id(&self) -> Option<u64> {
+        self.stored(CLUSTER).expect(WORKS)
+    }
+
+    fn set_cluster_id(&mut self, cluster_id: u64) {
+        self.cluster_id = Some(cluster_id);
     }
 
     fn apply(&mut self, id: EntryId, Deposit(account, amount): Deposit) -> u64 {

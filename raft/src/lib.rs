@@ -112,7 +112,7 @@ pub use raft::{
 #[doc(hidden)]
 pub use released::{HandOverError, Holdings, ReadBy, Trouble, Vouch};
 #[doc(hidden)]
-pub use replicated::{COMMAND_ADVICE, ONCE_MAGIC, VERIFY_INTERVAL};
+pub use replicated::{COMMAND_ADVICE, ONCE_MAGIC, VERIFY_INTERVAL, fork_marker};
 pub use replicated::{
     Frozen, Leadership, Replicated, ReplicatedOptions, Room, StateMachine, TakeSnapshotError,
     VerifyError,

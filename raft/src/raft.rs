@@ -277,9 +277,16 @@ impl Raft {
         Arc::new(RaftService { shared: Arc::clone(&self.inner.shared) })
     }
 
-    /// This peer's current view of the cluster.
+    /// This peer's current view of the cluster. A peer that has [stopped](Self::stopped) is a follower that knows no
+    /// leader.
     pub fn status(&self) -> Status {
-        self.inner.shared.look(status_of)
+        self.inner.shared.look_while_running(|rules, is_running| {
+            let status = status_of(rules, Shared::now());
+            if is_running {
+                return status;
+            }
+            Status { role: RoleName::Follower, leader: None, peers: Vec::new(), ..status }
+        })
     }
 
     /// What has happened at this peer since its start, for monitoring.

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use oarlock::storage::DiskPersister;
 use oarlock::{
-    Change, ChangeError, Leadership, Node, PeerId, Raft, Replicated, ReplicatedOptions, Site,
-    SiteOptions, SubmitError, TakeSnapshotError,
+    Change, ChangeError, Leadership, Node, PeerId, Raft, ReadError, Replicated, ReplicatedOptions,
+    RoleName, Site, SiteOptions, SubmitError, TakeSnapshotError,
 };
 
 use super::{Account, Change as Command, Cluster, LONG};
@@ -130,4 +130,38 @@ fn extreme_options_do_no_harm() {
         let late = node.submit_until(&Command::Put(0), Instant::now());
         assert!(late.is_ok() || matches!(late, Err(SubmitError::Unknown { .. })), "{late:?}");
     }
+}
+
+#[virtual_time::test]
+fn an_established_leader_has_applied_the_commands_of_its_predecessors() {
+    let dir = tempfile::tempdir().unwrap();
+    let site = SiteOptions::new(PeerId(1), [(PeerId(1), "127.0.0.1:0".into())].into(), dir.path());
+    let deadline = || Instant::now() + LONG;
+    for balance in 0..5 {
+        let node = Node::start(&site, Account::default(), ReplicatedOptions::default()).unwrap();
+        let term = node.leadership().flatten().next().unwrap();
+        assert_eq!(node.wait_until_established(term, deadline()), Ok(()));
+        assert_eq!(node.read_stale(|account| account.0), Ok(balance));
+
+        let earlier = node.wait_until_established(term - 1, deadline());
+        assert!(matches!(earlier, Err(ReadError::NotLeader { .. })), "{earlier:?}");
+        node.submit(&Command::Put(1)).unwrap().unwrap();
+    }
+}
+
+#[virtual_time::test]
+fn the_leader_reports_a_stopped_follower_as_silent_and_a_stopped_leader_does_not_lead() {
+    let cluster = Cluster::<Account>::start();
+    let (leader, followers) = cluster.settled();
+    let node = &cluster.nodes[&leader];
+    cluster.nodes[&followers[0]].stop();
+    std::thread::sleep(Duration::from_secs(3));
+    let is_silent = |peer: &oarlock::PeerStatus| peer.last_contact > Duration::from_secs(2);
+    let silent: Vec<_> =
+        node.status().peers.into_iter().filter(is_silent).map(|it| it.id).collect();
+    assert_eq!(silent, [followers[0]]);
+
+    node.stop();
+    let status = node.status();
+    assert_eq!((status.role, status.leader, status.peers.len()), (RoleName::Follower, None, 0));
 }

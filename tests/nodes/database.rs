@@ -95,3 +95,25 @@ fn the_ledger_passes_the_tester() {
     .seeds(1..=2)
     .run();
 }
+
+#[virtual_time::test]
+fn a_database_that_stores_its_cluster_id_is_refused_by_a_longer_log_of_another_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), "log", "db").unwrap();
+    node.submit(&deposit()).unwrap();
+    node.backup(dir.path().join("backup")).unwrap();
+    drop(node);
+
+    let (id, address, log) = (PeerId(2), "127.0.0.1:0", dir.path().join("new-log"));
+    oarlock::restore(dir.path().join("backup"), &log, id, address).unwrap();
+    let site = SiteOptions::new(id, [(id, address.into())].into(), log);
+    let start_restored = |database: &str| {
+        let options = ReplicatedOptions { timeout: LONG, ..ReplicatedOptions::default() };
+        Node::start(&site, Ledger::open(&dir.path().join(database)).unwrap(), options)
+    };
+    assert_eq!(start_restored("new-db").unwrap().submit(&deposit()), Ok(2));
+
+    let error = start_restored("db").unwrap_err().to_string();
+    assert!(error.contains("has applied entries of cluster"), "{error}");
+    assert_eq!(balance(&start_restored("new-db").unwrap()), 2);
+}

@@ -3,6 +3,8 @@
 mod control;
 mod database;
 mod edited_lists;
+mod histories;
+mod keys;
 mod mistakes;
 mod own_transport;
 mod recovery;

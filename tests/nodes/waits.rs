@@ -91,3 +91,16 @@ fn a_wait_outlasts_its_leader_and_ends_when_its_node_stops() {
     assert!(matches!(wait_while(node, 2, || node.stop()), Err(ReadError::Stopped(_))));
     assert!(began.elapsed() < LONG);
 }
+
+#[virtual_time::test]
+fn a_wait_without_a_leader_fails_only_if_it_lasts_as_long_as_a_read() {
+    let mut cluster = Cluster::<Account>::start();
+    let (leader, followers) = cluster.settled();
+    cluster.nodes.remove(&leader);
+    cluster.nodes.remove(&followers[1]);
+    let node = &cluster.nodes[&followers[0]];
+
+    let wait = |duration| node.wait_for_state(|_| Some(()), Instant::now() + duration);
+    assert_eq!(wait(Duration::from_millis(100)), Ok(None));
+    assert_eq!(wait(2 * LONG), Err(ReadError::TimedOut));
+}

@@ -176,6 +176,14 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
         self.machine.applied_index()
     }
 
+    fn set_cluster_id(&mut self, cluster_id: u64) {
+        self.machine.set_cluster_id(cluster_id);
+    }
+
+    fn changed_keys(&self, numbered: &Self::Command) -> Option<Vec<Vec<u8>>> {
+        self.machine.changed_keys(&numbered.command)
+    }
+
     fn unsaved_bytes(&self) -> u64 {
         self.machine.unsaved_bytes()
     }

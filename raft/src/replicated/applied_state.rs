@@ -14,6 +14,7 @@ use oarlock_storage::Recovered;
 use oarlock_sync::stages;
 
 use crate::error::{OpenError, ReadError, RestoreError, Stopped, SubmitError};
+use crate::replicated::history::applied_max_at_fork;
 use crate::replicated::state_machine::{ONCE_MAGIC, StateMachine};
 use crate::rules::ReadNumber;
 use crate::types::{Entry, EntryId, EntryKind, Index, PeerId, Snapshot};
@@ -53,11 +54,13 @@ impl<M: StateMachine> AppliedState<M> {
     pub(crate) fn start(mut machine: M, recovered: &Recovered) -> Result<Self, OpenError> {
         let base = recovered.snapshot.as_ref().map(|it| it.meta.last_included).unwrap_or_default();
         let last = recovered.entries.last().map_or(base, |entry| entry.id);
-        let kept = kept_index(&machine, last.index)
+        let fork = applied_max_at_fork(recovered);
+        let kept = kept_index(&machine, last.index, fork)
             .map_err(|source| OpenError::Restore { last_included: last, source })?;
-        if let Some(snapshot) =
-            recovered.snapshot.as_ref().filter(|_| kept == 0 || kept < base.index)
-        {
+        // At the first start of a new history, a database at the snapshot's index may have come there by other commands.
+        let needs_snapshot =
+            kept == 0 || kept < base.index || (kept == base.index && fork.is_some());
+        if let Some(snapshot) = recovered.snapshot.as_ref().filter(|_| needs_snapshot) {
             let last_included = snapshot.meta.last_included;
             restore(&mut machine, snapshot)
                 .map_err(|source| OpenError::Restore { last_included, source })?;
@@ -258,8 +261,13 @@ impl<M: StateMachine> AppliedState<M> {
 /// own state.
 ///
 /// Fails if that index is beyond `last`, the end of the log. Such a machine only applies entries that are already on
-/// its peer's disk, so its state must then belong to another log.
-fn kept_index<M: StateMachine>(machine: &M, last: Index) -> Result<Index, RestoreError> {
+/// its peer's disk, so its state must then belong to another log. Also fails if the index is beyond `fork`, the limit in
+/// the log's fork marker (`history.rs`).
+fn kept_index<M: StateMachine>(
+    machine: &M,
+    last: Index,
+    fork: Option<Index>,
+) -> Result<Index, RestoreError> {
     match machine.applied_index() {
         Some(_) if M::is_once() => Err(RestoreError(
             "`Once` cannot wrap a machine that reports an applied index, because the results that `Once` stores \
@@ -269,6 +277,10 @@ fn kept_index<M: StateMachine>(machine: &M, last: Index) -> Result<Index, Restor
         Some(kept) if kept > last => Err(RestoreError(format!(
             "it has applied entry {kept}, but not from this log; start with the directory that belongs to its \
              database, or with an empty database"
+        ))),
+        Some(kept) if fork.is_some_and(|applied_max| kept > applied_max) => Err(RestoreError(format!(
+            "it has applied entry {kept}, but not from this log, which was restored or recovered and has not been \
+             used since; start with an empty database, which the node then fills"
         ))),
         kept => Ok(kept.unwrap_or(0)),
     }

@@ -2,8 +2,10 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::Replicated;
+use crate::error::ReadError;
 use crate::peer::Shared;
 use crate::replicated::state_machine::StateMachine;
 use crate::rules::Due;
@@ -14,14 +16,21 @@ impl<M: StateMachine> Replicated<M> {
     ///
     /// ```no_run
     /// # fn example<M: oarlock_raft::StateMachine>(node: &oarlock_raft::Replicated<M>) {
+    /// # let deadline = std::time::Instant::now;
     /// for leads in node.leadership() {
     ///     match leads {
-    ///         Some(term) => println!("leads in term {term}"),
+    ///         Some(term) => match node.wait_until_established(term, deadline()) {
+    ///             Ok(()) => println!("leads in term {term}, with a current state"),
+    ///             Err(error) => println!("cannot begin the leader's work: {error}"),
+    ///         },
     ///         None => println!("leads no longer"),
     ///     }
     /// }
     /// # }
     /// ```
+    ///
+    /// A new leader may not have applied all of its predecessors' commands yet, so call
+    /// [`wait_until_established`](Self::wait_until_established) before you act on its state.
     ///
     /// The iterator blocks until the next change, and ends when the peer stops. It does not keep
     /// the peer running.
@@ -31,6 +40,25 @@ impl<M: StateMachine> Replicated<M> {
     /// briefly run on two peers at once.
     pub fn leadership(&self) -> Leadership {
         Leadership { shared: Arc::clone(self.raft.shared()), leads_in: None }
+    }
+
+    /// Waits until this peer, as the leader of `term`, has applied every command that an earlier
+    /// leader committed. `term` comes from [`leadership`](Self::leadership).
+    ///
+    /// Fails with [`ReadError::NotLeader`] if this peer does not lead in `term`, or loses the
+    /// leadership during the wait. After [`ReadError::TimedOut`] it may still lead, and the call can
+    /// be repeated.
+    pub fn wait_until_established(&self, term: Term, deadline: Instant) -> Result<(), ReadError> {
+        // A linearizable read waits for the first entry of the leader's term, which follows all
+        // entries of its predecessors.
+        let check_term = || match self.raft.stopped() {
+            Some(stopped) => Err(ReadError::Stopped(stopped)),
+            None if self.raft.get_state() == (term, true) => Ok(()),
+            None => Err(ReadError::NotLeader { leader: self.leader().1 }),
+        };
+        check_term()?;
+        self.read_until(|_| (), deadline)?;
+        check_term()
     }
 }
 

@@ -6,6 +6,8 @@
 
 pub(crate) mod applied_state;
 mod disk_gauge;
+mod history;
+mod key_waiters;
 mod leadership;
 mod read;
 pub(crate) mod sink;
@@ -14,6 +16,8 @@ pub(crate) mod submit;
 mod take_snapshot;
 mod verify;
 
+#[doc(hidden)]
+pub use history::fork_marker;
 pub use leadership::Leadership;
 #[doc(hidden)]
 pub use state_machine::{COMMAND_ADVICE, ONCE_MAGIC};
@@ -34,6 +38,7 @@ use oarlock_sync::Mutex;
 use oarlock_sync::deadline_in;
 
 use self::disk_gauge::DiskGauge;
+use self::key_waiters::KeyWaiters;
 use crate::change::{Change, ChangeError};
 use crate::cluster::{Cluster, Peers};
 use crate::configuration::Configuration;
@@ -106,6 +111,7 @@ pub struct Replicated<M: StateMachine> {
     waiting: Sender<Waiting<M>>,
     /// The state machine, for reads that bypass the applier. The applier owns it.
     sink: Weak<Mutex<MachineSink<M>>>,
+    key_waiters: Arc<KeyWaiters>,
     timeout: Duration,
     command_bytes_max: usize,
 }
@@ -122,6 +128,7 @@ impl<M: StateMachine> Clone for Replicated<M> {
             raft: self.raft.clone(),
             waiting: self.waiting.clone(),
             sink: Weak::clone(&self.sink),
+            key_waiters: Arc::clone(&self.key_waiters),
             ..*self
         }
     }
@@ -174,11 +181,13 @@ impl<M: StateMachine> Replicated<M> {
         let keeps_state = machine.applied_index().is_some();
         let served = AppliedState::start(machine, &recovered)?;
         let (waiting, incoming) = unbounded();
+        let key_waiters = Arc::new(KeyWaiters::default());
         let sink = MachineSink {
             me,
             served,
             applied: Some(0),
             incoming,
+            key_waiters: Arc::clone(&key_waiters),
             spiller,
             allowance: Allowance::default(),
             snapshot_log_bytes: options.snapshot_log_bytes,
@@ -211,7 +220,7 @@ impl<M: StateMachine> Replicated<M> {
             spawn(raft.shared(), me, "verifier", |shared| Verifier { shared, scrubber }.run())?;
         }
         let timeout = options.timeout;
-        Ok(Self { raft, waiting, sink, timeout, command_bytes_max })
+        Ok(Self { raft, waiting, sink, key_waiters, timeout, command_bytes_max })
     }
 
     /// The term, and its leader as far as this peer knows; no leader once this peer has stopped.

@@ -130,6 +130,26 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
+    /// Like [`wait_for_stale_state`](Self::wait_for_stale_state), but calls `condition` again only after a command that
+    /// [may have changed](StateMachine::changed_keys) `key`, or after a snapshot from the leader.
+    #[doc(hidden)]
+    pub fn wait_for_stale_key<R>(
+        &self,
+        key: &[u8],
+        mut condition: impl FnMut(&M) -> Option<R>,
+        deadline: Instant,
+    ) -> Result<R, ReadError> {
+        let mut watch = self.key_waiters.watch(key);
+        loop {
+            if let Some(result) = self.read_stale(&mut condition)? {
+                return Ok(result);
+            }
+            if !watch.wait_until(deadline) {
+                return Err(ReadError::TimedOut);
+            }
+        }
+    }
+
     /// Runs `f` on the state, unless another thread has locked the state machine. Returns an index up to which the
     /// state has applied all entries, and the result of `f`.
     fn look_if_idle<R>(&self, f: impl FnOnce(&M) -> Option<R>) -> Option<(Index, R)> {

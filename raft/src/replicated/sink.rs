@@ -33,9 +33,10 @@ use crate::peer::snapshots::report_failed_snapshot;
 use crate::peer::work_meter::WorkMeter;
 use crate::replicated::applied_state::{AppliedState, Waiting};
 use crate::replicated::disk_gauge::DiskGauge;
+use crate::replicated::key_waiters::KeyWaiters;
 use crate::replicated::state_machine::{Frozen, Room, StateMachine};
 use crate::rules::{Allowance, ApplyWork, Bounds, Cost, Rules, SnapshotReason, WORK_MAX};
-use crate::types::{Entry, Index, PeerId, Snapshot, SnapshotMeta};
+use crate::types::{Entry, EntryKind, Index, PeerId, Snapshot, SnapshotMeta};
 
 /// The applier writes a snapshot of up to this many bytes itself. Waking the snapshot thread and
 /// notifying the state machine would cost more.
@@ -72,6 +73,7 @@ pub(crate) struct MachineSink<M: StateMachine> {
     /// sent under the peer's lock, so it is in the channel before its entry can be committed or its
     /// read confirmed.
     pub(crate) incoming: Receiver<Waiting<M>>,
+    pub(crate) key_waiters: Arc<KeyWaiters>,
     pub(crate) spiller: Arc<Spiller>,
     /// The memory limits for the next batch, as the rules last computed them.
     pub(crate) allowance: Allowance,
@@ -99,6 +101,7 @@ impl<M: StateMachine> Sink for MachineSink<M> {
     }
 
     fn end(&mut self, shared: &Shared) {
+        self.key_waiters.wake_all();
         self.receive_waiting_callers();
         let why = shared.stopped().unwrap_or_else(Stopped::killed);
         self.served.end(&why);
@@ -118,6 +121,7 @@ impl<M: StateMachine> MachineSink<M> {
             ApplyWork::Restore(snapshot) => {
                 self.measure(&snapshot);
                 shared.queue_job(Job::DropMerges);
+                self.key_waiters.wake_all();
                 self.served.restore(&snapshot).map_err(|why| stop(shared, &why))?;
                 let index = snapshot.meta.last_included.index;
                 log::info!(target: "SNAP", "loaded a snapshot of the data up to entry {index}");
@@ -195,7 +199,11 @@ impl<M: StateMachine> MachineSink<M> {
         let mut cost = Cost::default();
         let mut busy = Duration::ZERO;
         let mut applied = 0;
+        let has_key_waiters = !self.key_waiters.is_empty();
         for entry in &entries {
+            if has_key_waiters {
+                self.wake_key_waiters(entry);
+            }
             self.served.apply_all(slice::from_ref(entry)).map_err(|why| stop(shared, &why))?;
             applied = entry.id.index;
             cost.log_bytes += memory_bytes(entry);
@@ -211,6 +219,19 @@ impl<M: StateMachine> MachineSink<M> {
         let count = entries.partition_point(|entry| entry.id.index <= applied);
         self.served.machine.observe_applied_entries(&entries[..count]);
         Ok((applied, cost))
+    }
+
+    /// Wakes the callers that wait for a key which `entry` is about to change. They see the change,
+    /// because they need the state machine's lock, which the applier holds for the whole batch.
+    fn wake_key_waiters(&self, entry: &Entry) {
+        if entry.tag != EntryKind::Command.tag() || self.served.is_ahead() {
+            return;
+        }
+        let command = codec::decode::<M::Command>(&entry.data).ok();
+        match command.and_then(|command| self.served.machine.changed_keys(&command)) {
+            Some(keys) => self.key_waiters.wake(&keys),
+            None => self.key_waiters.wake_all(),
+        }
     }
 
     /// Cancels two batching delays if clients are waiting for the state to change. A leader sends

@@ -29,7 +29,8 @@ pub const ONCE_MAGIC: [u8; 8] = *b"OARONCE1";
 /// | for | also implement |
 /// |---|---|
 /// | peers that compare their states | [`view`](Self::view) |
-/// | a state in a database of your own | [`applied_index`](Self::applied_index), [`restore_from`](Self::restore_from) |
+/// | a state in a database of your own | [`applied_index`](Self::applied_index), [`restore_from`](Self::restore_from), [`applied_cluster_id`](Self::applied_cluster_id), [`set_cluster_id`](Self::set_cluster_id) |
+/// | many callers that wait for different parts of the state | [`changed_keys`](Self::changed_keys) |
 /// | a state that is too large to copy | [`unsaved_bytes`](Self::unsaved_bytes), [`freeze`](Self::freeze), [`published`](Self::published) |
 pub trait StateMachine: Send + 'static {
     /// A command, which is stored in the log in encoded form.
@@ -134,6 +135,38 @@ pub trait StateMachine: Send + 'static {
     ///
     /// Equal states may have different indexes, so leave the index out of snapshots and views.
     fn applied_index(&self) -> Option<Index> {
+        None
+    }
+
+    /// The cluster id that was stored together with the [applied index](Self::applied_index), if any.
+    ///
+    /// An index alone does not show which log it refers to. `Node::start` therefore refuses a
+    /// machine that returns the id of another cluster than that of the node's data directory. The
+    /// default is `None`, which every cluster accepts.
+    fn applied_cluster_id(&self) -> Option<u64> {
+        None
+    }
+
+    /// Called by `Node::start` with the id of the node's cluster, before the state is changed.
+    ///
+    /// A machine that persists its own state should remember the id, and store it in every
+    /// transaction that stores the applied index. It must not store the id in this call, because
+    /// the node may still refuse the database. The default does nothing.
+    fn set_cluster_id(&mut self, cluster_id: u64) {
+        let _ = cluster_id;
+    }
+
+    /// The keys whose part of the state `command` may change. Only the callers of
+    /// `Node::wait_for_key` that wait for one of these keys are woken. The default is `None`, which
+    /// wakes all of them.
+    ///
+    /// A key is any byte string that the machine and its callers agree on, such as the name of an
+    /// item, a queue or a topic. An additional key is harmless, but if a key is missing, its
+    /// callers sleep through the change.
+    ///
+    /// The method is called just before the command is applied, and only while callers wait.
+    fn changed_keys(&self, command: &Self::Command) -> Option<Vec<Vec<u8>>> {
+        let _ = command;
         None
     }
 

@@ -40,7 +40,8 @@ use stated_level::StatedLevel;
 /// | start it | [`start`](Self::start) |
 /// | change the state | [`execute`](Self::execute), and [`repeat`](Self::repeat) if the result is in doubt |
 /// | look at the state | [`read`](Self::read) |
-/// | sleep until the state changes | [`wait_for_state`](Self::wait_for_state) |
+/// | sleep until the state changes | [`wait_for_state`](Self::wait_for_state), or [`wait_for_key`](Self::wait_for_key) if many callers wait |
+/// | give one call its own deadline | [`execute_until`](Self::execute_until), [`read_until`](Self::read_until) |
 /// | find out whether it needs an operator | [`status`](Self::status) |
 /// | add, remove or replace a node | [`change_membership`](Self::change_membership) |
 /// | take a backup | [`backup`](Self::backup) |

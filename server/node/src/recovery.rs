@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use oarlock_raft::{EntryId, NewClusterError, PeerId};
+use oarlock_raft::{EntryId, Index, NewClusterError, PeerId, fork_marker};
 use oarlock_storage::inspect::{Salvage, create_directory};
 use oarlock_storage::{Identity, StorageError};
 
@@ -65,6 +65,8 @@ pub enum RecoveryError {
 /// The node is `id`, which the old cluster must never have had, and its peers reach it at `address`. `dir` must be
 /// new or empty. The backup is only read. Restore on one machine, and let further nodes
 /// [join](crate::Node::change_membership). [`Node::backup`](crate::Node::backup) has an example.
+///
+/// A state machine with [its own database](crate::StateMachine::applied_index) must start with an empty database.
 pub fn restore(
     backup: impl AsRef<Path>,
     dir: impl AsRef<Path>,
@@ -83,7 +85,10 @@ pub fn restore(
         return Err(RecoveryError::Damaged { dir: backup.as_ref().to_owned(), given_up });
     }
 
-    let (salvage, identity, cluster) = prepare(salvage, id, address)?;
+    // Nothing shows whether an existing database has followed this backup's history. It is accepted only if the
+    // snapshot replaces all of its content.
+    let applied_max = salvage.snapshot.as_ref().map_or(0, |it| it.meta.last_included.index);
+    let (salvage, identity, cluster) = prepare(salvage, id, address, applied_max)?;
     let Salvage { current_term, snapshot, entries, .. } = &salvage;
     create_directory(dir.as_ref(), identity, *current_term, snapshot.as_ref(), entries, false)?;
     Ok(cluster)
@@ -120,7 +125,9 @@ pub fn recover(
     if let Some(mark) = salvage.divergence_mark()? {
         return Err(RecoveryError::Diverged { mark });
     }
-    let (salvage, identity, cluster) = prepare(salvage, id, address)?;
+    // The node's own database has followed this log, so it stays valid unless it is ahead of the salvaged part.
+    let applied_max = salvage.last().index;
+    let (salvage, identity, cluster) = prepare(salvage, id, address, applied_max)?;
     let repaired = salvage.put_in_place(identity)?;
     Ok(NewCluster { old_dir: Some(repaired.evidence), ..cluster })
 }
@@ -133,11 +140,13 @@ pub fn last_entry(dir: impl AsRef<Path>) -> Result<EntryId, StorageError> {
     Ok(Salvage::read_only(dir.as_ref())?.last())
 }
 
-/// Turns the salvaged data into that of the new node `id` at `address`, which gets the returned identity.
+/// Turns the salvaged data into that of the new node `id` at `address`, which gets the returned identity. At
+/// its first start, that node refuses a database that has applied an entry after `applied_max`.
 fn prepare(
     mut salvage: Salvage,
     id: PeerId,
     address: &str,
+    applied_max: Index,
 ) -> Result<(Salvage, Identity, NewCluster), RecoveryError> {
     if id.0 == 0 {
         return Err(RecoveryError::Member("ids begin at 1".to_owned()));
@@ -150,6 +159,8 @@ fn prepare(
     let (identity, term) =
         begin_new_cluster(former, salvage.snapshot.as_mut(), &mut salvage.entries, first)?;
     salvage.current_term = term;
+    let marker = fork_marker(salvage.last(), applied_max);
+    salvage.entries.push(marker);
 
     let given_up = salvage.given_up.clone();
     let cluster =

@@ -53,7 +53,6 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
 
     /// Like [`submit`](Self::submit), with a deadline. If the leader is another node and does not
     /// answer within two seconds, this returns [`SubmitError::Unknown`].
-    #[doc(hidden)]
     pub fn submit_until(
         &self,
         command: &M::Command,
@@ -118,8 +117,14 @@ impl<M: StateMachine> Node<M> {
         self.replicated.read_stale(f)
     }
 
-    /// Like [`read`](Self::read), with a deadline.
-    #[doc(hidden)]
+    /// Like [`read`](Self::read), but waits until `deadline` instead of for the options' time-out.
+    ///
+    /// ```
+    #[doc = include_str!("example_setup.txt")]
+    /// let deadline = Instant::now() + Duration::from_secs(30);
+    /// assert_eq!(node.read_until(|counter| counter.0, deadline)?, 0);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn read_until<R: Send + 'static>(
         &self,
         f: impl FnOnce(&M) -> R + Send + 'static,

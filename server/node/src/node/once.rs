@@ -60,8 +60,14 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         self.execute_until(command, oarlock_sync::deadline_in(self.timeout))
     }
 
-    /// Like [`execute`](Self::execute), with a deadline.
-    #[doc(hidden)]
+    /// Like [`execute`](Self::execute), but waits until `deadline` instead of for the options' time-out.
+    ///
+    /// ```
+    #[doc = include_str!("example_setup.txt")]
+    /// let deadline = Instant::now() + Duration::from_secs(30);
+    /// assert_eq!(node.execute_until(Add(2), deadline)?, 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn execute_until(
         &self,
         command: M::Command,
@@ -95,8 +101,7 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         self.repeat_until(command, oarlock_sync::deadline_in(self.timeout))
     }
 
-    /// Like [`repeat`](Self::repeat), with a deadline.
-    #[doc(hidden)]
+    /// Like [`repeat`](Self::repeat), but waits until `deadline` instead of for the options' time-out.
     pub fn repeat_until(
         &self,
         command: InDoubt<M::Command>,

@@ -1,0 +1,52 @@
+//! Keeps a state machine's own database from being used with a log that it does not belong to.
+//!
+//! A restore or a recovery starts a new history from a copy of an old log. The indexes of the two
+//! histories overlap, so the database's applied index cannot show which of them it followed. The
+//! new log therefore ends with a *fork marker*: a no-op entry that holds the highest applied index
+//! that a database may have at the first start.
+//!
+//! The marker is in force only while the peer is still in the marker's term. That term has no
+//! leader, so no command can have been applied from the new log yet. It is not enough that the marker
+//! is the last entry: a peer that joins later may restart when it has copied and applied the log up
+//! to exactly there. Builds that do not know the marker see an ordinary no-op.
+
+use oarlock_storage::Recovered;
+
+use crate::types::{Entry, EntryId, EntryKind, Index};
+
+/// The start of a fork marker's payload. The index follows, as 8 bytes in little-endian order.
+const FORK_MAGIC: &[u8] = b"OARFORK1";
+
+/// Returns the fork marker that follows `last`, the first entry of a new cluster. At its first
+/// start, the node refuses a database that has applied an entry after `applied_max`.
+#[doc(hidden)]
+pub fn fork_marker(last: EntryId, applied_max: Index) -> Entry {
+    let data = [FORK_MAGIC, &applied_max.to_le_bytes()].concat();
+    let id = EntryId::new(last.index + 1, last.term);
+    Entry { id, tag: EntryKind::NoOp.tag(), data: data.into() }
+}
+
+/// The index in the fork marker, if the log ends with one that is still in force.
+pub(crate) fn applied_max_at_fork(recovered: &Recovered) -> Option<Index> {
+    let last = recovered.entries.last()?;
+    if last.tag != EntryKind::NoOp.tag() || last.id.term != recovered.hard_state.current_term {
+        return None;
+    }
+    let index = last.data.strip_prefix(FORK_MAGIC)?;
+    Some(Index::from_le_bytes(index.try_into().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fork_marker_is_ignored_once_the_peer_has_seen_a_later_term() {
+        let entries = vec![fork_marker(EntryId::new(9, 3), 5)];
+        let mut recovered = Recovered { entries, ..Recovered::default() };
+        recovered.hard_state.current_term = 3;
+        assert_eq!(applied_max_at_fork(&recovered), Some(5));
+        recovered.hard_state.current_term = 4;
+        assert_eq!(applied_max_at_fork(&recovered), None);
+    }
+}
