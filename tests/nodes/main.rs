@@ -3,6 +3,7 @@
 mod control;
 mod database;
 mod edited_lists;
+mod health;
 mod histories;
 mod keys;
 mod mistakes;

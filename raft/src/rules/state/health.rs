@@ -44,6 +44,14 @@ pub enum HealthIssue {
     /// The peer is in quarantine, because its state differs from that of the majority. It still votes,
     /// but neither leads nor serves reads. Only a `Node` reports this.
     Diverged,
+    /// The peer has stopped, and serves nothing until it is started again. Only a `Node` reports this.
+    Stopped {
+        /// Why it has stopped.
+        reason: String,
+    },
+    /// The peer's disk has no space for new log entries. The peer resumes by itself once there is
+    /// space. Only a `Node` reports this.
+    DiskFull,
 }
 
 /// The advice for a split brain. Only the operator can tell which cluster has the data to keep.
@@ -110,6 +118,13 @@ impl HealthIssue {
                 "node {me} is of another cluster than {}, or has another secret, although one list of members names both. \
                  While both run, their clients may see different data. {SPLIT_BRAIN_ADVICE}",
                 named(nodes)
+            ),
+            Self::Stopped { reason } => format!(
+                "node {me} has stopped: {reason}. Unless it was removed from its cluster, fix the cause and start it again"
+            ),
+            Self::DiskFull => format!(
+                "the disk of node {me} is full, so the node cannot store new commands. Free some space or enlarge the \
+                 disk, but delete nothing in the node's data directory. The node then resumes by itself"
             ),
             Self::Diverged => format!(
                 "node {me} has another state than the majority: it neither leads nor serves reads. Find what makes \

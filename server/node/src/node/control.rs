@@ -12,7 +12,8 @@ use crate::other_cluster::other_cluster;
 /// # Operation
 impl<M: StateMachine> Node<M> {
     /// This node's view of its cluster. Watch [`trouble`](Status::trouble) at every node: it is set while
-    /// something needs an operator, and [`HealthIssue::explain`] says what to do.
+    /// something needs an operator, and [`HealthIssue::explain`] says what to do. That includes a full disk, and a
+    /// node that has stopped.
     ///
     /// ```
     #[doc = include_str!("example_setup.txt")]
@@ -23,12 +24,16 @@ impl<M: StateMachine> Node<M> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn status(&self) -> Status {
+        // Check for a stop first, so that a status which reports one never has the role of a leader.
+        let stopped = self.stopped().map(|it| HealthIssue::Stopped { reason: it.0 });
         let mut status = self.replicated.status();
+        let disk_full = (!status.has_room).then_some(HealthIssue::DiskFull);
         let diverged = || self.replicated.is_quarantined().then_some(HealthIssue::Diverged);
         let foreign_nodes = self.server.as_ref().map(|server| server.foreign_peers().ids());
         let other_cluster =
             || other_cluster(self.replicated.raft(), foreign_nodes.unwrap_or_default());
-        status.trouble = status.trouble.or_else(diverged).or_else(other_cluster);
+        status.trouble =
+            stopped.or(status.trouble).or_else(diverged).or_else(other_cluster).or(disk_full);
         status
     }
 
@@ -67,6 +72,7 @@ impl<M: StateMachine> Node<M> {
     #[doc = include_str!("example_setup.txt")]
     /// node.stop();
     /// assert!(node.stopped().is_some());
+    /// assert!(matches!(node.status().trouble, Some(HealthIssue::Stopped { .. })));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn stop(&self) {
