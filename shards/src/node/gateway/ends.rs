@@ -153,18 +153,13 @@ impl GroupEnds {
     /// Sends the change feed poll `id` with the current `Interest` filter. Does nothing if the poll was already sent
     /// with that version of the filter, or without a filter.
     fn ask(self: &Arc<Self>, id: u64) {
-        self.ask_with(id, FEED_POLL, || self.listeners.interest.get());
+        self.ask_with(id, FEED_POLL, |ends| ends.listeners.interest.get());
     }
 
     /// Like [`ask`](Self::ask), with `method`, and with the filter and the version that `filter` returns.
-    fn ask_with(
-        self: &Arc<Self>,
-        id: u64,
-        method: Method,
-        filter: impl FnOnce() -> (Interest, u64),
-    ) {
+    fn ask_with(self: &Arc<Self>, id: u64, method: Method, filter: fn(&Self) -> (Interest, u64)) {
         let mut questions = self.questions.lock();
-        let (interest, version) = filter();
+        let (interest, version) = filter(self);
         let is_due = |it: &&mut OpenQuestion| it.version < Some(version);
         let Some(open) = questions.open.get_mut(&id).filter(is_due) else { return };
         open.version = Some(version);
@@ -176,7 +171,7 @@ impl GroupEnds {
         let ends = Arc::downgrade(self);
         let done = Completion::with_denial(move |verdict| match (verdict, ends.upgrade()) {
             (Err(_), Some(ends)) if method == FEED_POLL => {
-                ends.ask_with(id, LONG_FEED_POLL, || (Interest::everything(), UNFILTERED));
+                ends.ask_with(id, LONG_FEED_POLL, |_| (Interest::everything(), UNFILTERED));
             }
             (verdict, Some(ends)) => ends.on_feed_reply(id, version, verdict.unwrap_or_default()),
             (_, None) => {}
