@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::servers::{Fault, Kind};
+use super::servers::{ADDRESS, Fault, Kind};
 use super::{Site, Writer};
 use crate::support::processes::wait_for;
 
@@ -29,7 +29,7 @@ fn a_cluster_that_was_started_empty_leaves_the_backups_of_its_predecessor_alone(
         site.server.set(Fault::None);
         site.wait_for_finding("archive_failed", "a different cluster with the same id");
 
-        let manual = site.tool(&["backup", super::ADDRESS, "--addr", &site.nodes.client_addr(1)]);
+        let manual = site.tool(&["backup", ADDRESS, "--addr", &site.nodes.client_addr(1)]);
         assert!(!manual.status.success(), "{manual:?}");
         site.lose_all_machines();
         let after = site.server.names("");
@@ -52,8 +52,16 @@ fn damaged_backups_without_an_owner_are_not_claimed() {
     site.wait_for_finding("backup_place_fails", "cannot tell which cluster owns");
     assert!(site.server.names("/.owner").is_empty());
 
+    // A manual backup succeeds, but does not make its cluster the owner. A node checks the bucket when it starts.
+    let manual = site.tool(&["backup", ADDRESS, "--addr", &site.nodes.client_addr(1)]);
+    assert!(manual.status.success(), "{manual:?}");
+    (1..=3).for_each(|id| site.nodes.terminate(id));
+    (1..=3).for_each(|id| site.nodes.start_node(id));
+    site.wait_for_finding("backup_place_fails", "cannot tell which cluster owns");
+    assert!(site.server.names("/.owner").is_empty());
+
     bucket.delete(&damaged).unwrap();
-    wait_for("a new backup", || site.server.names("/backups/").pop());
+    wait_for("a new backup", || site.server.names("/backups/scheduled-").pop());
 }
 
 #[test]

@@ -18,6 +18,10 @@ pub(in crate::backup) struct Manifest {
     /// Whether the node that made the backup also archives its log in this bucket.
     #[serde(default)]
     pub(in crate::backup) has_archive: bool,
+    /// Whether this manual backup was added while the folder's owner could not be determined. Such a backup is not
+    /// evidence of the owner, or else any cluster could claim the folder by making one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) may_be_foreign: bool,
 }
 
 /// Why a manifest cannot be parsed.
@@ -74,7 +78,7 @@ impl GroupCopy {
 
 impl Manifest {
     pub(super) fn new(groups: BTreeMap<u64, GroupCopy>, has_archive: bool) -> Self {
-        Self { format: FORMAT, groups, has_archive }
+        Self { format: FORMAT, groups, has_archive, may_be_foreign: false }
     }
 
     pub(in crate::backup) fn read(backups: &Bucket, name: &str) -> Result<Self, Error> {

@@ -16,6 +16,23 @@ use crate::backup::ownership::{Ownership, foreign_history};
 
 const OWNER: &str = ".owner";
 
+/// What a folder reveals about its owner.
+pub(super) enum Evidence {
+    /// The owner's bootstrap number, or `None` if the folder has no owner.
+    Owner(Option<u64>),
+    /// The folder has an owner, but the backups that would identify it are damaged. The error explains that.
+    Unreadable(Error),
+}
+
+impl Evidence {
+    fn into_result(self) -> Result<Option<u64>, Error> {
+        match self {
+            Self::Owner(owner) => Ok(owner),
+            Self::Unreadable(error) => Err(error),
+        }
+    }
+}
+
 /// Checks that `cluster` belongs to this node's cluster, and records that in the bucket if no owner is recorded yet.
 ///
 /// Returns `false` if the node does not know its bootstrap number yet. Fails if the folder has another owner, or if
@@ -26,7 +43,7 @@ pub(in crate::backup) fn claim(
 ) -> Result<bool, Error> {
     let Some(own) = ownership.bootstrap() else { return Ok(false) };
     let recorded = recorded_in(cluster)?;
-    let infer = || infer_from_backups(cluster, own, |_| true);
+    let infer = || infer_from_backups(cluster, own, |_| true)?.into_result();
     let owner = if recorded.is_some() { recorded } else { ownership.inferred_owner(own, infer)? };
     if owner.is_some_and(|owner| owner != own) {
         ownership.set_confirmed(false);
@@ -42,15 +59,15 @@ pub(in crate::backup) fn claim(
 
 /// Fails if `cluster` has an owner other than the cluster with this `bootstrap` number. A folder that has only manual
 /// backups has no owner.
-pub(super) fn check(cluster: &ClusterFolder, bootstrap: u64) -> Result<(), Error> {
-    let mut owner = recorded_in(cluster)?;
-    if owner.is_none() {
-        owner = infer_from_backups(cluster, bootstrap, |origin| origin == Origin::Schedule)?;
-    }
-    if owner.is_some_and(|owner| owner != bootstrap) {
+pub(super) fn check(cluster: &ClusterFolder, bootstrap: u64) -> Result<Evidence, Error> {
+    let evidence = match recorded_in(cluster)? {
+        None => infer_from_backups(cluster, bootstrap, |origin| origin == Origin::Schedule)?,
+        recorded => Evidence::Owner(recorded),
+    };
+    if matches!(evidence, Evidence::Owner(Some(owner)) if owner != bootstrap) {
         return Err(foreign_history(&cluster.place, cluster.cluster_id));
     }
-    Ok(())
+    Ok(evidence)
 }
 
 /// The recorded owner, or `None` if the object is missing or damaged.
@@ -67,13 +84,13 @@ fn recorded_in(cluster: &ClusterFolder) -> Result<Option<u64>, Error> {
 /// The bootstrap number in the newest readable backup whose origin `counts`. Scheduled backups take precedence over
 /// manual ones. This protects a folder whose owner object is lost, or was written by a release without such objects.
 ///
-/// Fails if the folder has scheduled backups and none of its backups is readable. The damage may be repairable, for
-/// example from older object versions, and a cluster that claimed the folder would prune those backups.
+/// The evidence is unreadable if the folder has scheduled backups and no backup identifies the owner. The damage may be
+/// repairable, for example from older object versions, and a cluster that claimed the folder would prune those backups.
 fn infer_from_backups(
     cluster: &ClusterFolder,
     own: u64,
     counts: impl Fn(Origin) -> bool,
-) -> Result<Option<u64>, Error> {
+) -> Result<Evidence, Error> {
     let objects = cluster.backups().objects()?;
     let dated = objects.into_iter().filter_map(|object| {
         let (origin, time) = time_in(&object.name)?;
@@ -85,19 +102,19 @@ fn infer_from_backups(
     let mut damage = None;
     for (is_scheduled, _, name) in names.iter().rev() {
         match bootstrap_in_backup(cluster, name, own) {
-            Ok(Some(number)) => return Ok(Some(number)),
+            Ok(Some(number)) => return Ok(Evidence::Owner(Some(number))),
             Err(error @ Error::Unavailable(_)) => return Err(error),
             Err(error) if *is_scheduled => _ = damage.get_or_insert(error),
             Ok(None) | Err(_) => {}
         }
     }
-    damage.map_or(Ok(None), |error| {
-        Err(Error::Failed(format!(
+    Ok(damage.map_or(Evidence::Owner(None), |error| {
+        Evidence::Unreadable(Error::Failed(format!(
             "cannot tell which cluster owns {}, so this cluster writes and deletes nothing there: {error}. Repair \
              those backups, delete them, or give this cluster another destination",
             cluster.backups()
         )))
-    })
+    }))
 }
 
 /// The bootstrap number in the backup `name`. The backup's log is downloaded only if its snapshot does not have the
@@ -108,6 +125,9 @@ fn bootstrap_in_backup(
     own: u64,
 ) -> Result<Option<u64>, Error> {
     let manifest = Manifest::read(&cluster.backups(), name)?;
+    if manifest.may_be_foreign {
+        return Ok(None);
+    }
     let Some(copy) = manifest.groups.get(&FIRST.0) else { return Ok(None) };
     let mut number = copy.snapshot.as_ref().and_then(|head| bootstrap_in(&head.configuration));
     if number == Some(own) || copy.log.is_empty() {

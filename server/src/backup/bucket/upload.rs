@@ -14,9 +14,10 @@ use oarlock_shards::node::FIRST;
 use oarlock_storage::Entry;
 use sha2::{Digest as _, Sha256};
 
+use super::head;
 use super::layout::{ClusterFolder, exists, pack};
 use super::manifest::{Chunk, GroupCopy, Manifest, SnapshotHead};
-use super::{head, owner};
+use super::owner::{self, Evidence};
 use crate::backup::archive::blocks;
 use crate::backup::archive::names::unix_time;
 use crate::backup::copy::{Summary, copy_to};
@@ -61,7 +62,7 @@ pub(in crate::backup) fn back_up(
         bootstrap: Cell::new(None),
     };
     let mut summary = copy_to(source, &upload, pins)?;
-    let manifest = Manifest::new(upload.groups.take(), has_archive);
+    let mut manifest = Manifest::new(upload.groups.take(), has_archive);
 
     // Check that all chunks still exist. Another node may have deleted some in the meantime, and some servers
     // acknowledge writes that they do not keep.
@@ -75,8 +76,14 @@ pub(in crate::backup) fn back_up(
         }
     }
     // `oarlock backup` learns the bootstrap number only from the copy. The chunks alone change no history.
-    if let Some(bootstrap) = upload.bootstrap.get() {
-        owner::check(cluster, bootstrap)?;
+    if let Some(bootstrap) = upload.bootstrap.get()
+        && let Evidence::Unreadable(error) = owner::check(cluster, bootstrap)?
+    {
+        // A manual backup deletes nothing, so it needs no proof of ownership. A scheduled one is followed by pruning.
+        if !matches!(time_in(name), Some((Origin::Hand, _))) {
+            return Err(error);
+        }
+        manifest.may_be_foreign = true;
     }
     if has_archive {
         manifest.groups.keys().try_for_each(|group| head::create(cluster, *group))?;
