@@ -19,7 +19,7 @@ use super::until::Moment;
 
 /// Timestamps may be out of order by this much without any clock being wrong, because leaders' clocks differ slightly
 /// and because concurrent requests are timestamped before they are appended.
-const DISORDER_SECONDS_MAX: i64 = 2;
+pub(super) const DISORDER_SECONDS_MAX: i64 = 2;
 
 /// A place in a log at which the clock was set back or forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 //!
 //! The seeded log begins at level 1 and is raised twice, so the restore must replay each entry at its own level.
 
+use std::cell::RefCell;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use oarlock_storage::inspect::Scratch;
 use oarlock_storage::{Entry, EntryId};
 use oarlock_sync::random::{SplitMix64, mix};
 
-use super::{Moment, Observer, Sources, Until, replay};
+use super::{Moment, Observer, Restored, Sources, Until, replay};
 use crate::backup::archive::names::{archive_of, paths_in};
 use crate::backup::archive::queue::Queue;
 use crate::backup::archive::writer::Writer;
@@ -279,39 +280,93 @@ fn a_restore_continues_past_a_clock_that_was_ahead_and_reports_it() {
     assert!(restored.clock_doubt.unwrap().contains("more than once"));
 }
 
+const GAP: Duration = Duration::from_secs(7200);
+const AFTER_FIVE: Duration = REQUEST_INTERVAL.saturating_mul(5);
+
+#[derive(Default)]
+struct Warnings(RefCell<Vec<String>>);
+
+impl Observer for Warnings {
+    fn progress(&self, _: &dyn Fn() -> String) {}
+
+    fn warn(&self, warning: &str) {
+        self.0.borrow_mut().push(warning.to_owned());
+    }
+}
+
+/// Restores to the time `offset` after the last request that precedes `event`. Also returns the warnings.
+fn restore_after(offset: Duration, event: fn(&mut Log)) -> (Restored, Vec<String>) {
+    let mut log = Log::seeded();
+    let target = BEGINNING + log.elapsed + offset;
+    let until = Until::Time(Moment(target.as_micros().try_into().unwrap()));
+    event(&mut log);
+    log.serve_clients(10);
+
+    let dir = tempfile::tempdir().unwrap();
+    write_archive(dir.path(), &log);
+    let options = crate::BucketOptions::default();
+    let sources = Sources::choose(&[dir.path().to_owned()], &options, None, until).unwrap();
+    let scratch = Arc::new(Scratch::beside(&dir.path().join("node"), u64::MAX));
+    let warnings = Warnings::default();
+    let restored = replay(&sources, until, &scratch, &warnings).unwrap();
+    (restored, warnings.0.take())
+}
+
+fn set_clock_forward(log: &mut Log) {
+    log.clock_ahead = GAP;
+}
+
 #[test]
 fn a_restore_reports_a_target_that_the_clock_skipped_even_if_it_was_never_corrected() {
-    const GAP: Duration = Duration::from_secs(7200);
+    let (restored, _) = restore_after(AFTER_FIVE, set_clock_forward);
+    assert!(restored.clock_doubt.unwrap().contains("was set forward"));
+}
 
-    // Restores to the time `offset` after the last request that precedes `event`.
-    let doubt_after = |offset: Duration, event: fn(&mut Log)| {
-        let mut log = Log::seeded();
-        let target = BEGINNING + log.elapsed + offset;
-        let until = Until::Time(Moment(target.as_micros().try_into().unwrap()));
-        event(&mut log);
-        log.serve_clients(10);
-
-        let dir = tempfile::tempdir().unwrap();
-        write_archive(dir.path(), &log);
-        let options = crate::BucketOptions::default();
-        let sources = Sources::choose(&[dir.path().to_owned()], &options, None, until).unwrap();
-        let scratch = Arc::new(Scratch::beside(&dir.path().join("node"), u64::MAX));
-        replay(&sources, until, &scratch, &Silent).unwrap().clock_doubt
-    };
-    let after_five = 5 * REQUEST_INTERVAL;
-
-    let doubt = doubt_after(after_five, |log| log.clock_ahead = GAP);
-    assert!(doubt.unwrap().contains("was set forward"));
-
-    // The target precedes the step, or follows it.
-    assert_eq!(doubt_after(Duration::ZERO, |log| log.clock_ahead = GAP), None);
-    assert_eq!(doubt_after(GAP + after_five, |log| log.clock_ahead = GAP), None);
-
-    // The time has really passed, under one leader or between two leaders with unrelated monotonic clocks.
-    assert_eq!(doubt_after(after_five, |log| log.elapsed += GAP), None);
-    let restart = |log: &mut Log| {
+#[test]
+fn a_restore_warns_of_a_jump_in_time_that_may_be_an_outage_or_a_correction() {
+    let restart: fn(&mut Log) = |log| {
         log.elect();
-        log.clock_ahead = GAP;
+        set_clock_forward(log);
     };
-    assert_eq!(doubt_after(after_five, restart), None);
+    for (offset, event, words) in [
+        (AFTER_FIVE, restart, "The leader changed"),
+        (GAP + AFTER_FIVE, restart, "The leader changed"),
+        (GAP + AFTER_FIVE, set_clock_forward, "The clock was set forward"),
+    ] {
+        let (restored, warnings) = restore_after(offset, event);
+        assert_eq!(restored.clock_doubt, None);
+        let [warning] = &warnings[..] else { panic!("{warnings:?}") };
+        assert!(warning.contains(words), "{warning}");
+    }
+
+    let (_, warnings) = restore_after(AFTER_FIVE, restart);
+    for words in ["from 2023-11-14T22:13:3", "to 2023-11-15T00:13:3", "`--until 2023-11-15T00:13:3"]
+    {
+        assert!(warnings[0].contains(words), "{warnings:?}");
+    }
+}
+
+#[test]
+fn a_restore_does_not_warn_of_a_jump_in_time_that_cannot_affect_it() {
+    let idle: fn(&mut Log) = |log| log.elapsed += GAP;
+    let election: fn(&mut Log) = |log| {
+        log.elect();
+        log.elapsed += Duration::from_secs(4);
+    };
+    let corrected: fn(&mut Log) = |log| {
+        log.clock_ahead = Duration::from_secs(60);
+        log.serve_clients(1);
+        log.clock_ahead = Duration::ZERO;
+        log.serve_clients(1);
+        log.elapsed += GAP;
+    };
+    for (offset, event) in [
+        (AFTER_FIVE, idle),
+        (Duration::ZERO, set_clock_forward),
+        (Duration::from_secs(4) + AFTER_FIVE, election),
+        (GAP + AFTER_FIVE, corrected),
+    ] {
+        let (restored, warnings) = restore_after(offset, event);
+        assert_eq!((restored.clock_doubt, warnings), (None, Vec::new()), "{offset:?}");
+    }
 }

@@ -15,6 +15,7 @@
 //! | `sources`, `base` | the contents of the given directories and buckets |
 //! | `scan` | finds the last entry before the recovery target in one log |
 //! | `clock_steps` | detects a wrong clock that makes a target time ambiguous |
+//! | `clock_warnings` | reports the places at which the log cannot tell whether a clock was wrong |
 //! | `route` | chooses the snapshot from which one group is replayed |
 //! | `replay` | replays all groups, and checks that they are consistent with each other |
 //! | `standby` | keeps applying the log as it grows |
@@ -24,6 +25,7 @@
 
 mod base;
 mod clock_steps;
+mod clock_warnings;
 mod first_node;
 #[cfg(test)]
 mod level_four;

@@ -9,6 +9,7 @@ use oarlock_shards::node::{FIRST, Merged, Replayed};
 use oarlock_storage::inspect::Scratch;
 use oarlock_storage::{Entry, Snapshot};
 
+use super::clock_warnings::{LogEnd, describe_ends_before_step, describe_jumps};
 use super::route::{Observer, Route};
 use super::scan::Goal;
 use super::sources::Sources;
@@ -64,6 +65,10 @@ pub fn replay(
 
     if until == Until::Latest && sources.has_archive() {
         groups.warn_of_uneven_ends(observer);
+    }
+
+    for warning in groups.clock_warnings(sources, until) {
+        observer.warn(&warning);
     }
 
     let Groups(groups) = groups;
@@ -256,6 +261,27 @@ impl<'a> Groups<'a> {
                 "the groups are restored to different times, from {first} to {last}, because the archive grew while \
                  it was being read. For a single point in time, give a time to --until"
             ));
+        }
+    }
+
+    /// Describes where a wrong clock may hide missing writes, although the logs do not prove that.
+    fn clock_warnings(&self, sources: &Sources, until: Until) -> Vec<String> {
+        match until {
+            Until::Time(target) => {
+                let undoubted = self.routes().filter(|it| it.clock_doubt.is_none());
+                describe_jumps(target, undoubted.map(|it| (it.group, &it.scan.jumps)))
+            }
+            // A bucket needs no clock to show that a log is truncated, because it has head objects.
+            Until::Latest if sources.has_archive_of_one_node() => {
+                let serving =
+                    self.0.iter().filter(|it| (0..SLOTS).any(|slot| it.state.serves(slot)));
+                let end_of = |Group { route, .. }: &Group<'_>| {
+                    let time = route.scan.end.time?;
+                    Some(LogEnd { group: route.group, time, step_back: route.step_after_base() })
+                };
+                describe_ends_before_step(&serving.filter_map(end_of).collect::<Vec<_>>())
+            }
+            Until::Latest | Until::End | Until::Entry(..) => Vec::new(),
         }
     }
 

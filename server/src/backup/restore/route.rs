@@ -263,7 +263,7 @@ impl<'a> Route<'a> {
         self.step_after_base().is_some() || self.is_postdated()
     }
 
-    fn step_after_base(&self) -> Option<ClockStep> {
+    pub(super) fn step_after_base(&self) -> Option<ClockStep> {
         self.scan.last_step.filter(|step| step.index > self.log.last().index)
     }
 

@@ -14,6 +14,7 @@ use oarlock_shards::{GroupId, Move};
 use oarlock_storage::{Entry, EntryId};
 
 use super::clock_steps::ClockStep;
+use super::clock_warnings::Jumps;
 use super::until::Moment;
 
 /// A flush (`FLUSHALL` or `FLUSHDB`) is logged separately in each group. All groups are assumed to log the same flush
@@ -75,6 +76,8 @@ pub(super) struct Scan {
     pub(super) dated_from: Option<Moment>,
     /// The last place at which the clock was set back.
     pub(super) last_step: Option<ClockStep>,
+    /// If the goal is a time: the places up to it at which the clock may have been set forward.
+    pub(super) jumps: Jumps,
     /// If this scan's goal was a log index: the goal that restores the other groups to the same point in time.
     pub(super) of_others: Option<Goal>,
     /// For each slot migration, the position just before its first deletion.
@@ -99,6 +102,7 @@ pub(super) fn scan(
     let mut end_with_skew = None;
     let mut flushes = Vec::new();
     let mut reader = RequestReader::default();
+    let mut last_stamp = None;
 
     for entry in entries {
         let request = reader.read(&entry);
@@ -106,6 +110,14 @@ pub(super) fn scan(
         let time = stamp.map(|it| Moment(it.wall));
         let link = request.as_ref().and_then(dependency_of);
         found.first_time = found.first_time.or(time);
+
+        // A request that is logged in pieces does not count, because it is timestamped long before its last piece.
+        if let (Goal::Time(target), Some(stamp)) = (goal, stamp)
+            && !Maintenance::is_in(&entry.data)
+            && let Some(last) = last_stamp.replace(stamp)
+        {
+            found.jumps.observe(target, last, entry.id.index, stamp);
+        }
 
         let target = goal.moment().filter(|_| entry.id.index >= trusted_from);
         if goal == Goal::Index(position.last.index) || target.is_some_and(|it| time > Some(it)) {
