@@ -4,6 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use super::finding::{Finding, Kind, Severity, listed};
 use super::monitor::{Gauge, Notes};
+use super::rules::bucket::{LAGGING, SYMPTOMS, UNUSABLE_DESTINATION};
 use crate::backup::schedule::Schedule;
 
 /// If the archive lags by more than this, its disk is assumed to hang.
@@ -22,6 +23,7 @@ const BACKUP_GRACE: Duration = Duration::from_secs(60);
 pub(crate) fn note(me: u64, schedule: &Schedule, uptime: Duration, notes: &mut Notes) {
     let Some(every) = schedule.every else { return };
     let schedule_state = schedule.schedule_state();
+    notes.backup_bucket = schedule.bucket.as_ref().map(ToString::to_string);
     notes.gauges.extend([
         Gauge {
             name: "backup_last_success_timestamp_seconds",
@@ -80,7 +82,8 @@ fn started_empty(me: u64, schedule: &Schedule) -> Option<Finding> {
     let fix = format!(
         "To recover that data, stop all nodes, move their directories aside, and run `oarlock restore {bucket} \
          --cluster-id ID` with the nodes' --s3 flags; `oarlock backup list {bucket}` shows the ids and times. Writes \
-         to this cluster are not in those backups. To keep this cluster instead, delete the file {} at node {me}.",
+         to this cluster are not in those backups. To keep this cluster instead, delete the file {} at node {me}, and the \
+         file of that name at each other node that reports this.",
         schedule.unchecked.file.display()
     );
     Some(Finding { node: Some(me), ..Finding::new(Kind::BackupPlaceFails, sentence, fix) })
@@ -109,9 +112,6 @@ fn has_one_error(schedule: &Schedule) -> bool {
 /// Reduces the symptoms of a destination that the node cannot use to one finding. A single cause, such as a wrong key,
 /// makes the uploads, the listings and the backups fail, and later makes a backup overdue.
 fn keep_first_symptom(findings: &mut Vec<Finding>) {
-    const SYMPTOMS: [Kind; 4] =
-        [Kind::ArchiveFailed, Kind::BackupPlaceFails, Kind::BackupFailed, Kind::BackupOverdue];
-
     let first = SYMPTOMS.into_iter().find(|kind| findings.iter().any(|it| it.kind == *kind));
     findings.retain(|it| Some(it.kind) == first || !SYMPTOMS.contains(&it.kind));
 }
@@ -160,7 +160,7 @@ fn note_place(me: u64, schedule: &Schedule, notes: &mut Notes) {
     }
 
     if let Some(error) = schedule.place_error() {
-        let sentence = format!("Node {me} cannot use its backup destination: {error}.");
+        let sentence = format!("Node {me} {UNUSABLE_DESTINATION}: {error}.");
         let fix = match schedule.bucket {
             Some(_) => {
                 "The node retries automatically. Check the bucket, and the node's keys and endpoint."
@@ -213,7 +213,7 @@ fn note_archive(me: u64, schedule: &Schedule, period: Duration, notes: &mut Note
     }
     let lag_max = if schedule.bucket.is_some() { BUCKET_LAG_MAX } else { ARCHIVE_LAG_MAX };
     let hang = (lag > lag_max && !status.is_full).then(|| match &schedule.bucket {
-        Some(bucket) => format!("{bucket} does not keep up"),
+        Some(bucket) => format!("{bucket} {LAGGING}"),
         None => "its disk for backups does not answer".to_owned(),
     });
     if let Some(error) = status.error.or(hang) {

@@ -52,6 +52,7 @@ pub(crate) struct Notes {
     /// See [`NodeReport::apart`].
     pub(crate) apart: BTreeSet<u64>,
     pub(crate) restorable: Option<Restorable>,
+    pub(crate) backup_bucket: Option<String>,
     pub(crate) snapshot_bytes: u64,
     pub(crate) cluster_id: u64,
 }
@@ -252,6 +253,7 @@ impl Monitor {
             listing,
             replace_after,
             lacks_zone,
+            backup_bucket,
             apart,
             snapshot_bytes,
             ..
@@ -272,6 +274,7 @@ impl Monitor {
             resources: Some(resources),
             findings,
             advice,
+            backup_bucket,
             maxmemory: if self.evicts() { 0 } else { self.maxmemory() },
             listing,
             replace_after,

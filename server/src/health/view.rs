@@ -39,6 +39,9 @@ pub(crate) struct NodeReport {
     /// The findings that only this node can detect.
     pub(crate) findings: Vec<Finding>,
     pub(crate) advice: Vec<String>,
+    /// The address of the bucket that the node's backups go to. `None` with a directory, or if its version does not
+    /// report that.
+    pub(crate) backup_bucket: Option<String>,
     /// The setting `maxmemory`, as far as the node has applied it. 0 means no limit.
     pub(crate) maxmemory: u64,
     /// `None` if the node runs without `--members`.

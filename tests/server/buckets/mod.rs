@@ -544,6 +544,17 @@ fn a_head_object_reveals_the_loss_of_a_log_that_no_backup_refers_to() {
 
 #[test]
 #[ignore = "needs garage"]
+fn a_wrong_key_is_one_finding_that_lists_the_nodes() {
+    let server = Server::start(Kind::Garage);
+    server.set_key_id(&KEY_ID.replace('0', "9"));
+    let site = Site::start_with(server, "--backup-every 365d");
+    site.wait_for_finding("archive_failed", "Nodes 1, 2 and 3 use");
+    let health = site.health(1);
+    assert_eq!(health["findings"].as_array().unwrap().len(), 1, "{health}");
+}
+
+#[test]
+#[ignore = "needs garage"]
 fn a_bucket_that_is_too_slow_for_the_promised_lag_is_a_finding() {
     let site = Site::start(Kind::Garage, "--backup-every 365d");
     let writer = Writer::start(&site.nodes.client_addr(1));

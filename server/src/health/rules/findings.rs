@@ -6,7 +6,7 @@ use std::time::Duration;
 use oarlock_kvserver::{MemberRole, SLOTS};
 
 use super::placement::{self, STUCK_AFTER};
-use super::{listing, maxmemory, workload};
+use super::{bucket, listing, maxmemory, workload};
 use crate::health::assessment::{Group, Member, State};
 use crate::health::finding::{Finding, Kind, Severity, capitalized, listed};
 use crate::health::view::{ClusterView, FIRST};
@@ -63,10 +63,7 @@ pub(super) fn all(view: &ClusterView, groups: &[Group], may_stop: &[u64]) -> Vec
     if !is_member && !view.is_apart(view.me) {
         findings.push(not_a_member(view));
     }
-    for (node, report) in view.reports() {
-        findings
-            .extend(report.findings.iter().map(|it| Finding { node: Some(node), ..it.clone() }));
-    }
+    findings.extend(bucket::reported_findings(view));
     findings.sort_by_key(|finding| (finding.severity, finding.kind, finding.node));
     // Every node finds the same promotion marker, so keep only the first node's report of it.
     findings.dedup_by(|later, first| {

@@ -5,6 +5,7 @@
 //! only if it replied to the latest request. A finding, in contrast, is raised only once a fault has persisted for a
 //! short time.
 
+pub(super) mod bucket;
 mod findings;
 mod listing;
 mod maxmemory;

@@ -599,3 +599,36 @@ fn one_nodes_report_of_a_broken_link_suffices_only_if_the_other_runs_an_older_ve
     report(&mut view, 3).unheard = Some([].into());
     assert_eq!(assess(&view).verdict.may_stop, [1, 2, 3]);
 }
+
+#[test]
+fn a_fault_of_a_shared_bucket_is_one_finding_that_lists_the_nodes() {
+    let mut view = cluster(&[&[1, 2, 3]]);
+    for (node, kind, symptom) in [
+        (1, Kind::ArchiveFailed, "cannot archive its log: s3://shop does not keep up"),
+        (2, Kind::BackupPlaceFails, "cannot use its backup destination: 403"),
+        (3, Kind::ArchiveFailed, "cannot archive its log: 403"),
+    ] {
+        let report = report(&mut view, node);
+        report.backup_bucket = Some("s3://shop".to_owned());
+        report.findings = vec![
+            Finding::new(kind, format!("Node {node} {symptom}."), ""),
+            Finding::new(Kind::BackupPlaceFails, format!("Here node {node} has seen writes."), ""),
+            Finding::new(Kind::ArchiveGap, "The archive of group 1 has a gap.", ""),
+        ];
+    }
+    let expected = [
+        (Kind::BackupPlaceFails, Some(1)),
+        (Kind::ArchiveFailed, Some(3)),
+        (Kind::ArchiveGap, Some(1)),
+    ];
+    assert_eq!(kinds(&view), expected);
+    assert_eq!(
+        assess(&view).findings[1].sentence,
+        "Node 3 cannot archive its log: 403. Nodes 1, 2 and 3 use s3://shop and are affected."
+    );
+
+    // The faults of different destinations are independent.
+    report(&mut view, 2).backup_bucket = Some("s3://other".to_owned());
+    report(&mut view, 3).backup_bucket = None;
+    assert_eq!(kinds(&view).len(), 9);
+}
