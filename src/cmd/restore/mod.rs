@@ -185,7 +185,9 @@ fn stand_by(
     // A stale archive fails only `oarlock promote`. The standby itself just warns, like any restore of an old archive,
     // because scripts that promote it with a signal rely on its exit code.
     let staleness = status.staleness();
+    trigger.report("merging the groups into one snapshot");
     let restored = standby.end(&TerminalObserver::new())?;
+    trigger.report(&format!("writing {} keys to the directory", restored.keys));
     let (built, identity) = write(&restored, &incomplete)?;
     incomplete.put_in_place(&built)?;
 
@@ -203,6 +205,7 @@ fn stand_by(
         ));
     }
     let warnings = if trigger.wants_marker() {
+        trigger.report("writing the promotion marker");
         write_markers(&markers, identity.cluster_id, &mut lines)
     } else {
         Vec::new()

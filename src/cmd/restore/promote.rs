@@ -6,8 +6,10 @@
 //! 1. The standby creates the file once it is following the log, and locks it. An unlocked file was therefore left
 //!    behind by a standby that was killed.
 //! 2. `oarlock promote` writes the first byte, which says whether this is a drill, and waits for the lock.
-//! 3. The standby sees that the file is not empty, and writes the data directory. It then stores the outcome after the
-//!    first byte, and releases the lock. By then the file has been deleted, but the command still has it open.
+//! 3. The standby sees that the file is not empty, and writes the data directory. Meanwhile it stores a line with its
+//!    current phase after the first byte, which the command shows.
+//! 4. The standby replaces that line by the outcome, and releases the lock. By then the file has been deleted, but the
+//!    command still has it open.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind, Read as _};
@@ -20,13 +22,20 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use oarlock_cli::output::{remark, say};
 use oarlock_server::backup::incomplete::Incomplete;
+use oarlock_server::backup::restore::Observer as _;
 use signal_hook::consts::{SIGINT, SIGTERM};
+
+use crate::cmd::backup::observer::TerminalObserver;
 
 const FILE_NAME: &str = "promotion";
 const REQUEST: [u8; 1] = *b"p";
 const DRILL_REQUEST: [u8; 1] = *b"d";
 
-/// How often a standby checks for a request to promote it.
+/// The phase of a standby that has not reported one yet.
+const FIRST_PHASE: &str = "reading the rest of the log";
+const PHASE_BYTES_MAX: usize = 128;
+
+/// How often a standby checks for a request to promote it, and the command checks for the standby's progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The lines to print, the warnings, and the reason why writes may be missing.
@@ -69,7 +78,10 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let request = if args.drill { DRILL_REQUEST } else { REQUEST };
     file.write_all_at(&request, 0).with_context(|| format!("cannot write {}", path.display()))?;
     remark("waiting for the standby to read the rest of the log and write the directory");
-    file.lock_shared().with_context(|| format!("cannot lock {}", path.display()))?;
+    let observer = TerminalObserver::new();
+    wait_for_standby(&file, |phase| observer.progress(&|| format!("the standby is {phase}")))
+        .with_context(|| format!("cannot lock {}", path.display()))?;
+    drop(observer);
 
     let mut content = Vec::new();
     file.read_to_end(&mut content)?;
@@ -84,6 +96,23 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         bail!("the directory can be started, but later writes may be missing, because {why}");
     }
     Ok(())
+}
+
+/// Waits until the standby has released its lock on `file`, and passes its current phase to `show` meanwhile.
+fn wait_for_standby(file: &File, mut show: impl FnMut(&str)) -> io::Result<()> {
+    loop {
+        match file.try_lock_shared() {
+            Ok(()) => return Ok(()),
+            Err(TryLockError::WouldBlock) => {}
+            Err(TryLockError::Error(error)) => return Err(error),
+        }
+        let mut bytes = [0; PHASE_BYTES_MAX];
+        let length = file.read_at(&mut bytes, REQUEST.len() as u64).unwrap_or(0);
+        // The outcome has no line break, so it is never taken for a phase.
+        let text = String::from_utf8_lossy(&bytes[..length]);
+        show(text.split_once('\n').map_or(FIRST_PHASE, |(phase, _)| phase));
+        std::thread::sleep(CHECK_INTERVAL);
+    }
 }
 
 /// Receives the requests to promote a standby: `oarlock promote`, Ctrl-C and SIGTERM. SIGHUP is not among them, because
@@ -126,11 +155,48 @@ impl Trigger {
         self.file.read_exact_at(&mut request, 0).is_ok() && request == REQUEST
     }
 
+    /// Tells `oarlock promote` what the standby is doing, if that command is waiting.
+    pub(super) fn report(&self, phase: &str) {
+        self.store(format!("{phase}\n").as_bytes());
+    }
+
     /// Passes the outcome to `oarlock promote`, if that command is waiting.
     pub(super) fn reply(self, outcome: &Outcome) {
-        // The promotion has succeeded even if this fails. The command then refers the operator to the standby's log.
         if let Ok(bytes) = serde_json::to_vec(outcome) {
-            _ = self.file.write_all_at(&bytes, REQUEST.len() as u64);
+            self.store(&bytes);
         }
+    }
+
+    /// Replaces everything after the request by `bytes`. The promotion succeeds even if this fails. The command then
+    /// refers the operator to the standby's log.
+    fn store(&self, bytes: &[u8]) {
+        _ = self.file.write_all_at(bytes, REQUEST.len() as u64);
+        _ = self.file.set_len((REQUEST.len() + bytes.len()) as u64);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_sees_each_phase_of_the_standby_and_then_only_the_outcome() {
+        let named = tempfile::NamedTempFile::new().unwrap();
+        let file = named.reopen().unwrap();
+        file.lock().unwrap();
+        let mut trigger = Some(Trigger { file, is_signalled: Arc::default() });
+        named.as_file().write_all_at(&REQUEST, 0).unwrap();
+
+        let mut phases = Vec::new();
+        let show = |phase: &str| {
+            phases.push(phase.to_owned());
+            match phases.len() {
+                1 => trigger.as_ref().unwrap().report("merging the groups"),
+                _ => trigger.take().unwrap().reply(&Outcome::default()),
+            }
+        };
+        wait_for_standby(named.as_file(), show).unwrap();
+        assert_eq!(phases, [FIRST_PHASE, "merging the groups"]);
+        assert_eq!(std::fs::read(named.path()).unwrap(), b"p[[],[],null]");
     }
 }
