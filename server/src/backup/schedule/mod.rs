@@ -10,6 +10,7 @@
 //! | file | job |
 //! |---|---|
 //! | `scheduler` | the schedule's thread |
+//! | `progress` | logs the progress of a long backup |
 //! | `shared` | the state that this thread shares with the node |
 //! | `others`, `turn` | the other nodes' reports, and which node makes the next backup |
 //! | `contents` | what each destination contains, and what can be restored from all of them together |
@@ -24,6 +25,7 @@ mod in_bucket;
 mod mounts;
 mod on_disk;
 mod others;
+mod progress;
 mod scheduler;
 mod shared;
 pub(crate) mod turn;

@@ -1,7 +1,6 @@
 //! The thread that checks the backup destination and the other nodes' reports every few seconds, and makes a backup
 //! when this node is responsible for it.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,13 +13,14 @@ use oarlock_sync::threads::Thread;
 use super::contents::{self, freshest};
 use super::destination::{CheckContext, Destination, Policy};
 use super::others::Others;
+use super::progress::ProgressLog;
 use super::shared::Schedule;
 use super::turn::{Activity, ScheduleState, is_due};
 use crate::backup::archive::names::unix_time;
 use crate::backup::bucket::promotion::Watcher;
 use crate::backup::disk_error::for_tool;
 use crate::backup::error::Error;
-use crate::backup::source::{Source, WAITING_FOR_MOVE};
+use crate::backup::source::Source;
 
 /// How often a node checks the other nodes' reports. If a quarter of the backup period is shorter, that is used
 /// instead.
@@ -28,8 +28,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// After a failure, a node leaves backups to the other nodes for this long, or for one period if that is shorter.
 const FAILURE_PAUSE: Duration = Duration::from_secs(60);
-/// How often a warning is logged while a backup waits for a slot migration.
-const WAIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Scheduler {
     pub(super) schedule: Arc<Schedule>,
@@ -200,12 +198,10 @@ impl Scheduler {
     /// Makes a backup that is named after the Unix time `now`.
     fn make(&mut self, me: u64, now: u64) -> Result<(), Error> {
         let began = Instant::now();
-        let warned_at = Cell::new(began);
+        let progress = ProgressLog::default();
         let tell = |doing: &str| {
-            let is_due = warned_at.get().elapsed() >= WAIT_WARNING_INTERVAL;
-            if is_due && doing.starts_with(WAITING_FOR_MOVE) {
-                log::warn!("the scheduled backup is {doing}");
-                warned_at.set(Instant::now());
+            if let Some(level) = progress.level_if_due(doing, began.elapsed()) {
+                log::log!(level, "the scheduled backup is {doing}");
             }
         };
 
