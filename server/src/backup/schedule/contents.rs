@@ -73,6 +73,18 @@ pub(super) fn freshest<'a>(
     [own].into_iter().chain(same).min_by_key(|it| it.age_seconds.unwrap_or(u64::MAX)).unwrap_or(own)
 }
 
+/// Returns the start time of this node's `failed_backup`, if the other nodes should be told of it.
+///
+/// Every node that hears of a failed upload makes an extra backup. One with another destination would repeat that for
+/// as long as this node's bucket fails, without repairing anything.
+pub(super) fn upload_to_announce<'a>(
+    failed_backup: Option<u64>,
+    own: &DestinationContents,
+    mut others: impl Iterator<Item = &'a DestinationContents>,
+) -> Option<u64> {
+    failed_backup.filter(|_| own.is_bucket && others.all(|other| other.has_bucket_of(own)))
+}
+
 /// Computes what can be restored at time `now` from the nodes' `all_contents`, for a cluster with these `groups`.
 pub(super) fn restorable(
     all_contents: &BTreeMap<u64, &DestinationContents>,
@@ -185,5 +197,21 @@ mod tests {
         let many = contents(&(1..=1000).collect::<Vec<_>>(), &[]);
         assert_eq!((many.backups[0], many.newest(), many.backup_count), (1, Some(1000), 1000));
         assert!(many.backups.len() <= BACKUPS_MAX);
+    }
+
+    #[test]
+    fn a_failed_upload_is_not_announced_to_nodes_with_another_destination() {
+        let destination = |place: &str| DestinationContents {
+            place: place.to_owned(),
+            is_bucket: place.starts_with("s3://"),
+            ..DestinationContents::default()
+        };
+        let announced = |own: &str, others: [&str; 2]| {
+            upload_to_announce(Some(40), &destination(own), others.map(destination).iter())
+        };
+        assert_eq!(announced("s3://shop", ["s3://shop", "s3://shop"]), Some(40));
+        assert_eq!(announced("s3://shop", ["s3://shop", "s3://other"]), None);
+        assert_eq!(announced("s3://shop", ["s3://shop", "/backups"]), None);
+        assert_eq!(announced("/backups", ["/backups", "/backups"]), None);
     }
 }

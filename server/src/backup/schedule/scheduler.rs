@@ -10,7 +10,7 @@ use oarlock_rpc::End;
 use oarlock_shards::node::{FIRST, ShardedNode};
 use oarlock_sync::threads::Thread;
 
-use super::contents::{self, freshest};
+use super::contents::{self, freshest, upload_to_announce};
 use super::destination::{CheckContext, Destination, Policy};
 use super::others::Others;
 use super::progress::ProgressLog;
@@ -184,10 +184,8 @@ impl Scheduler {
         if is_served && self.failure.take_if(is_over).is_some() {
             state.reported.error = None;
         }
-        // Every node that hears of a failed upload makes an extra backup. One with another destination would repeat
-        // that for as long as this bucket fails, without repairing anything.
-        let is_shared = own.is_bucket && context.all_contents().all(|it| it.has_bucket_of(&own));
-        state.failed_upload = self.failure.filter(|_| is_shared).map(|it| it.began);
+        let failed_backup = self.failure.map(|it| it.began);
+        state.failed_upload = upload_to_announce(failed_backup, &own, context.all_contents());
         state.contents = Some(own);
         state.bucket_gaps = gaps;
         state.restorable = is_known.then_some(restorable);
