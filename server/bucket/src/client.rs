@@ -17,13 +17,14 @@ use parking_lot::Mutex;
 use url::Url;
 
 use crate::credentials::Credentials;
-use crate::endpoint::{DEFAULT_REGION, Endpoint, Scheme, is_dns_label};
+use crate::endpoint::{DEFAULT_REGION, Endpoint, Scheme};
 use crate::environment::Environment;
 use crate::error::{Error, Failure};
 use crate::http::{Http, Response};
 use crate::options::Options;
 use crate::proxy::proxy_for;
-use crate::signature::{Headers, Signer, encode_path, encode_query};
+use crate::signature::{Headers, Signer};
+use crate::urls::{encode_path, encode_query, is_dns_label};
 use crate::xml::ServiceError;
 
 /// If the clock skew changes by more than this, the server may have rejected the signature for its timestamp.

@@ -5,6 +5,7 @@ use url::Url;
 use crate::credentials::may_have_static_amazon_keys;
 use crate::environment::{Environment, Profile};
 use crate::options::Options;
+use crate::urls::{amazon_endpoint, authority, is_dns_label, parse_http_url};
 
 pub(crate) const DEFAULT_REGION: &str = "us-east-1";
 const GOOGLE_ENDPOINT: &str = "https://storage.googleapis.com";
@@ -131,28 +132,4 @@ fn profile_endpoint<'a>(
         return None;
     }
     Some(endpoint)
-}
-
-/// The endpoint of one of Amazon's services. Returns `None` if `region` cannot be part of a host name.
-pub(crate) fn amazon_endpoint(service: &str, region: &str) -> Option<String> {
-    let domain = match region.split('-').next() {
-        Some("cn") => "amazonaws.com.cn",
-        Some("eusc") => "amazonaws.eu",
-        _ => "amazonaws.com",
-    };
-    is_dns_label(&region.to_ascii_lowercase())
-        .then(|| format!("https://{service}.{region}.{domain}"))
-}
-
-pub(crate) fn is_dns_label(name: &str) -> bool {
-    !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-}
-
-pub(crate) fn parse_http_url(text: &str) -> Option<Url> {
-    Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"))
-}
-
-/// The host, and the port unless it is the scheme's default. This is the value of the `Host` header.
-pub(crate) fn authority(url: &Url) -> &str {
-    &url[url::Position::BeforeHost..url::Position::AfterPort]
 }

@@ -10,6 +10,7 @@
 //! | `client` | sends and retries one request |
 //! | `credentials` | the credential chain |
 //! | `signature` | signs a request |
+//! | `urls` | parses and encodes URLs |
 //! | `xml` | listings and error responses |
 //! | `options`, `environment`, `endpoint` | the settings, their defaults, and the URL that results from them |
 //! | `http`, `proxy`, `tls` | the connection, made with `ureq` |
@@ -29,6 +30,7 @@ mod signature;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod urls;
 mod xml;
 
 pub use bucket::{Bucket, Listing};

@@ -7,33 +7,16 @@ use std::collections::BTreeMap;
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use jiff::Timestamp;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest as _, Sha256};
 use url::Url;
 
 use crate::credentials::Keys;
-use crate::endpoint::authority;
+use crate::urls::authority;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
-/// The signature requires that everything except the unreserved characters of RFC 3986 is escaped.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-const ESCAPED_IN_PATH: &AsciiSet = &ESCAPED.remove(b'/');
-
 /// Header values by their names in lower case, in the order in which they are signed.
 pub(crate) type Headers = BTreeMap<&'static str, String>;
-
-pub(crate) fn encode_path(key: &str) -> String {
-    utf8_percent_encode(key, ESCAPED_IN_PATH).to_string()
-}
-
-/// Encodes `parameters` in canonical form, so that the same text can be signed and sent.
-pub(crate) fn encode_query(parameters: &[(&str, &str)]) -> String {
-    let mut sorted = parameters.to_vec();
-    sorted.sort_unstable();
-    let encode = |(name, value)| format!("{name}={}", utf8_percent_encode(value, ESCAPED));
-    sorted.into_iter().map(encode).collect::<Vec<_>>().join("&")
-}
 
 /// The keys, the region and the time with which one attempt is signed.
 pub(crate) struct Signer<'a> {

@@ -12,12 +12,11 @@ use std::time::Duration;
 use url::Url;
 
 use super::keys::Keys;
-use crate::endpoint::{amazon_endpoint, parse_http_url};
 use crate::environment::{Environment, Profile, read_text};
 use crate::error::Failure;
 use crate::http::Http;
 use crate::proxy::proxy_for;
-use crate::signature::encode_query;
+use crate::urls::{amazon_endpoint, encode_query, parse_http_url};
 use crate::xml::ServiceError;
 
 const ECS_ENDPOINT: &str = "http://169.254.170.2";

@@ -3,7 +3,8 @@
 use super::mock::{Mock, STATIC_KEYS, error, ok, open, response};
 use crate::credentials::Keys;
 use crate::environment::Environment;
-use crate::signature::{Headers, Signer, encode_path, encode_query};
+use crate::signature::{Headers, Signer};
+use crate::urls::{encode_path, encode_query};
 use crate::{Bucket, Error, Options};
 
 fn listing(attributes: &str, content: &str) -> String {
