@@ -4,7 +4,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use super::servers::{ADDRESS, Fault, Kind};
-use super::{Site, Writer};
+use super::site::Site;
+use super::writer::Writer;
 use crate::support::processes::wait_for;
 
 #[test]

@@ -8,8 +8,8 @@ use oarlock_processes::{PATIENCE, Process, free_addr};
 use redis::Commands as _;
 use rustix::process::Signal;
 
-use super::Site;
 use super::servers::{ADDRESS, Fault, KEY_ID, Kind, Server};
+use super::site::Site;
 use crate::support::gateway::Gateway;
 use crate::support::processes::{oarlock, run_err, run_ok, wait_for};
 

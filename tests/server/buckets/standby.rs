@@ -5,7 +5,8 @@ use redis::Commands as _;
 use rustix::process::Signal;
 
 use super::servers::{ADDRESS, Fault, Kind};
-use super::{Site, Writer, restored_keys};
+use super::site::{Site, restored_keys};
+use super::writer::Writer;
 use crate::support::processes::{oarlock, wait_for};
 
 /// Waits until the standby is following, and also returns its location.
