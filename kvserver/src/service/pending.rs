@@ -11,6 +11,7 @@
 //! | the reply to an attempt | the reply arrives, the call is lost, or the leader changes |
 //! | a retry, after an attempt was lost, had an unknown result, or was sent back (`NotLeader`, `Superseded`) | 30 ms have passed, or a new leader is known. There is no pause if the reply names a better route or a higher feature level, or if the session was evicted and is replaced |
 //! | the end of a `CLIENT PAUSE` at the node that serves this gateway | a retry is accepted. The deadline clock is stopped meanwhile |
+//! | the end of *throttling*, if it is a slow command and the node that receives it has no memory for replies to other processes. This applies to the requests of nodes as well as gateways | a retry is accepted. The deadline clock is stopped meanwhile, as long as the leader can serve |
 //! | the cancellation of a late write (see below) | the cancellation is committed and applied, like any write |
 //! | one more attempt, if the cancellation finds that an earlier attempt was executed | the session returns the stored result again. The write is sent with its operations, because a node that serves a gateway needs them to complete the reply |
 //! | an earlier attempt that is still in flight, if a retry finds that the session has discarded the result to save memory | that attempt ends. Its reply may still contain the result; if it is lost, the client gets `UNKNOWNRESULT` |
@@ -25,12 +26,13 @@
 //! busy or no request id was free, and `CLUSTERDOWN` if no leader has responded.
 //!
 //! While the oldest request has waited for more than 100 ms, the sender *probes* the leader every 100 ms, by asking for
-//! its [`Workload`]. Time in which the store is merely busy should not cause a time-out. So the deadline is measured on
-//! the [`DeadlineClock`], which stops in these cases:
+//! its [`Workload`]. Such a probe is only a status query, and does not carry the request. Time in which the store is
+//! merely busy should not cause a time-out. So the deadline is measured on the [`DeadlineClock`], which stops in these
+//! cases:
 //!
 //! - The leader reports that it is working. It does so while a slow command runs or waits for permission to run, and
 //!   while entries wait for the snapshot that follows such a command. It also does so while a large request is being
-//!   logged in pieces, or is crossing a slow link to a follower.
+//!   logged in pieces, or is crossing a slow link to a follower, and while it throttles this sender.
 //! - This process is a gateway, and its node reports "working" on its own. The node does so during `CLIENT PAUSE`, and
 //!   while it throttles this gateway although the leader is available.
 //! - A long request or reply is being transferred or decoded. A transfer does not count if the leader reports that it
@@ -54,11 +56,17 @@
 //!
 //! Even a write that was never sent needs a cancellation. If it returned directly, it would keep getting new deadlines,
 //! and its client would never get an error during an outage. The cancellation is skipped only if the deadline clock is
-//! stopped and no attempt can have been executed.
+//! stopped, for any of the reports or transfers listed above, and no attempt can have been executed.
 //!
-//! The lateness threshold and the request deadline are independent, although both are 2 s by default. Without a leader,
-//! no cancellation can commit, so the request fails at its deadline. Behind a slow command, the deadline clock is
-//! stopped. A connected client's write then keeps returning to the front end and being resent, until it is executed.
+//! The lateness threshold and the request deadline are independent, although both are 2 s by default. If the deadline
+//! clock runs, both pass at almost the same moment, and the client normally gets an error. A late write returns to its
+//! front end only if its deadline is later. In these examples, the write joins a batch at 0 s:
+//!
+//! | situation | what happens |
+//! |---|---|
+//! | There is no leader, and the deadline is 2 s. | Nothing is sent, so no cancellation can commit. The client gets `CLUSTERDOWN` at 2 s. |
+//! | A leader is elected at 3 s, and a gateway has `--wait` 10 s. | The write is late from 2 s on. At 3 s the sender commits a cancellation, and returns the write to the front end. That resends it if the client is still connected. |
+//! | A slow command runs for 10 s. | The deadline clock is stopped. The leader sends the write back about once per second. The first retry after 2 s returns it to the front end instead, without a cancellation. For a connected client, this repeats until the write is executed. |
 //!
 //! # Hedging
 //!

@@ -1,8 +1,9 @@
 //! The queue in front of the leader's log.
 //!
 //! Every request that reaches a peer goes through [`RequestQueue::check`]. That method lets the request run, rejects
-//! it, or returns the reason why it must [`Wait`]. A write waits nowhere else between its arrival at the leader and its
-//! append to the log. Every reason except `WriteInDoubt` can apply to a write.
+//! it, or returns the reason why it must [`Wait`]. Every reason except `WriteInDoubt` can apply to a write. Between its
+//! arrival at the leader and its append to the log, a write waits only here, or for the earlier pieces of its own
+//! [upload](#uploads). [`RequestQueue::submit`] may also start a key eviction, but does not wait for it.
 //!
 //! When a reason to wait ends, the responsible code just calls [`RequestQueue::wake`], which checks all waiting
 //! requests again in the order of their arrival. The leader watcher thread also calls it every 200 ms. A waiting
@@ -15,11 +16,16 @@
 //! executed; send it again". The sender does so until its deadline, so the client sees no error from this limit. A peer
 //! that stops or loses its leadership rejects all waiting requests.
 //!
+//! The limit applies to each attempt. The longer times on this page (2 s, 5 s) are totals over several attempts.
+//!
 //! # Writes that are sent back without waiting
 //!
 //! In these cases a write does not wait here, but its sender retries it until the condition has passed:
 //!
 //! - The leader's process has resumed from a pause within the last 250 ms, so a call from the network may be stale.
+//! - The write is a slow command from another node, and a reply of at least 64 KiB has not fitted into the leader's
+//!   memory for unsent replies to nodes and gateways. The leader *throttles* the sender until a reply of that size
+//!   would fit, and the sender's deadline clock is stopped meanwhile.
 //! - Raft accepts no commands, because the leader is handing over its leadership. That includes a leader that is about
 //!   to step down because it is in quarantine or its own disk is full. The condition ends when another peer leads, or
 //!   when the transfer times out.
@@ -43,10 +49,14 @@
 //! applied. After an election, the upload starts again from the beginning. The one-second limit on waiting applies
 //! while the request waits for another upload to finish, but not while its own pieces are appended.
 //!
+//! An upload continues if its client disconnects, and the request is executed with its last piece. A restart is a new
+//! attempt, which the sender does not make once the write is late.
+//!
 //! # Slow commands
 //!
 //! A group executes one request at a time, so a slow request blocks all its clients. A request may therefore run for
-//! long only while it holds a permit, the [slow-command slot](slots). A group holds one such slot at a time.
+//! long only while it holds the [slow-command slot](slots). A group holds one such slot at a time. The slot is
+//! unrelated to the front end's memory permits and to the applier's permit for large work.
 //!
 //! A command normally runs first as a *fast attempt* with a small work budget. If a Redis client's command exceeds that
 //! budget, it returns to its front end, which resends it in a batch that [asks for the slot](Batch::takes_turn). Other
@@ -101,10 +111,12 @@ enum Wait {
     FeatureLevel,
     /// A new leader has not yet applied all entries of earlier leaders, and the request depends on them. Those entries
     /// may raise the feature level, or may contain a slow command. Ends when a read barrier (an empty linearizable
-    /// read) confirms that they are applied.
+    /// read) confirms that they are applied. This is unrelated to the front end's `CatchUp`, in which a subscriber waits
+    /// for the change feed.
     CatchUp,
     /// A slow command of this group is running. If the write were appended now, its timestamp would be stale by the
     /// time it executes, and a lock that it takes could already be expired. Ends when the slow command is answered.
+    /// Below feature level 3 ([`Maintenance::LEVEL`]), the write is appended at once, and waits for the applier instead.
     SlowCommand,
     /// The request is itself a slow command, and another request holds the slow-command slot. Ends when the slot is
     /// released. The request then either gets the slot, keeps waiting, or is [rejected](line) because it would wait too
@@ -180,7 +192,7 @@ impl Call {
 pub(crate) struct RequestQueue {
     pub(crate) executor: Executor,
     pub(crate) slots: Arc<Slots>,
-    /// The number of the group, or 0 for the first.
+    /// The index of the group, counted from 0, so group 1 has the index 0.
     pub(crate) group: u64,
     in_doubt: WritesInDoubt,
     /// The last term in which this peer, as the leader, has confirmed that it has applied all entries of earlier terms.

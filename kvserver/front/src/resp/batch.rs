@@ -12,7 +12,8 @@
 //!
 //! The store also postpones a command that needs the slow-command slot, which is the leader's
 //! permission to run one long command at a time. Such a command is queued again like a new one,
-//! because it must wait at the leader, which limits that wait.
+//! because it must wait at the leader, which limits that wait. The code calls a use of that slot a
+//! *turn* (`Sharing::Turn`, `Batch::takes_turn`).
 //!
 //! Within a queue, each destination has a *lane*, and only commands in the same lane may share a
 //! request. There is a lane for each Raft group, and one more for pipelines that need several
@@ -37,8 +38,8 @@
 //! While more than 64 MiB are queued, a new command gets `TRYAGAIN` instead of waiting. A command
 //! stays in its batch if its client disconnects. The time in the queue counts towards the 2 s after
 //! which a write is *late*: the store's sender then returns the write unsent, so that the front end
-//! can check that its client is still connected. The time in the queue does not count towards the
-//! request's deadline.
+//! can check that its client is still connected. A request's 2 s start when its oldest command was
+//! queued. The time in the queue does not count towards the request's deadline.
 //!
 //! # Failures
 //!

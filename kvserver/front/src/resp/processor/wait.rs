@@ -8,49 +8,72 @@
 //! # The waits of a write
 //!
 //! A gateway has no Sentinel interface, makes no cluster queries, and forwards `CLIENT PAUSE` to a
-//! node. So `MasterSwitch`, `Naming`, `ClusterQuery` and `ClientPause` occur only at a node. The
-//! same holds for the two cases in the table's `Data` row in which a blocking command pops nothing.
-//! During a `CLIENT PAUSE`, a gateway's write waits in the store's request sender instead. After
+//! node. So `MasterSwitch`, `Naming`, `ClusterQuery` and `ClientPause` occur only at a node. After
 //! each wait, the command is checked again from the start.
 //!
-//! | reason | the write waits until | if the client disconnects |
+//! A reset of the connection drops the command in every wait. The last column is about an *orderly close* (a FIN).
+//!
+//! | reason | the write waits until | after an orderly close |
 //! |---|---|---|
 //! | `EarlierCommands`, or a request in flight | the connection's earlier commands have their results. A connection has one request in flight, with at most 1,024 commands or about 1 MiB | it continues |
 //! | `Announcement` | all nodes know the client's earlier subscription change, or 1 MiB of messages is held; 1 s at most | it continues |
-//! | `MasterSwitch` | 400 ms have passed since the switch began. The write then proceeds normally, without an error | it is dropped |
+//! | `MasterSwitch`, only at the outgoing master, and only for a library that resends unanswered writes after a switch (go-redis) | 400 ms have passed since the switch began. The write then proceeds normally, without an error | it is dropped |
 //! | `BlockedClients` | the clients that are blocked on a key which this client has just filled have tried to pop; 0.5 s at most | it continues |
-//! | `Users` | the ACL has been read from the leader, or that request fails | it continues |
+//! | `Users`, if this process's ACL may be stale or would deny the command | the ACL has been read from the leader, or that request fails | it continues |
 //! | `ClientPause` | the pause expires, or `CLIENT UNPAUSE` | it is dropped |
-//! | `KeyEviction` | key eviction has caught up, or the write fits the connection's *allowance* of 16 KiB per second. A larger write accumulates several seconds' allowance | it stops waiting, and continues |
-//! | `Data`, for a blocking command | one of its keys is written, `CLIENT UNBLOCK`, or its time-out. A pop also waits while its group has too many unacknowledged pops (65,536, or about 80 MiB; about 64 MiB for a pop above 64 KiB), until some are acknowledged or expire. It pops nothing during `CLIENT PAUSE`, or for 1.5 s after a master switch | the connection closes. A command that has not slept yet still makes its first attempt. An element that it pops under a lease returns to its key if the reply is not delivered |
+//! | `KeyEviction`, if the write may add data and key eviction is behind | key eviction has caught up, has freed nothing for 2 s, or the write fits the connection's *allowance* of 16 KiB per second. A larger write accumulates several seconds' allowance | it stops waiting, and continues |
+//! | `Data`, for a blocking command | see [below](#blocking-commands) | see below |
 //! | `Fence`, after the write | this node has received the invalidations that the write causes; 1 s at most | only the reply is lost |
 //!
-//! A blocking pop usually begins with a *probe*, which is a read that checks whether its keys have
-//! data. It pops with a second request. Older blocked clients of this process have priority. So
-//! even if there is data, the pop sleeps until those clients have popped or left, or until a write
-//! adds enough elements for it too. During `CLIENT PAUSE`, a command that has found data or has not
-//! made its first attempt does not time out.
+//! Key eviction is *behind* while recent writes have grown the data beyond `maxmemory` by more than eviction has made
+//! up for. The tolerance is a sixteenth of `maxmemory`, and at least 1 MiB (`kvserver/src/machine/back_pressure.rs`).
 //!
-//! If clients have no other address to try, as at a gateway, a blocking command also waits through an outage. It
-//! repeats a failed attempt every 100 ms, even past its own time-out, and repeats a failed read of the ACL.
+//! During a `CLIENT PAUSE`, a gateway's write waits in the store's request sender, which cannot see the connection. So
+//! a node drops the write of a client that disconnects during the pause, but a gateway still sends it if the pause ends
+//! within 2 s after the write joined a batch.
 //!
-//! The remaining reasons apply to other commands, and delay a write that is pipelined behind one of
-//! them: `Fence` before a tracked read (250 ms) or before `PING`, `INFO` or `CLIENT TRACKING`
-//! (1 s), `CatchUp`, `ClusterQuery`, `Naming`, `Kills` and `BackgroundReply`. `BackgroundReply`
-//! also covers the commands that a gateway forwards to a node, such as `ACL LIST`. `Kills` also
-//! withholds earlier replies that have not been sent. A disconnection during `BackgroundReply`
-//! closes the connection, which drops the commands behind it. A disconnection during `CatchUp`
-//! closes the connection only if the current attempt fails or takes more than 2.5 s. If the attempt
-//! succeeds, the commands behind it continue.
+//! ## Blocking commands
+//!
+//! A blocking pop usually begins with a read that checks whether its keys have data, and pops with a second request.
+//! Each of these requests is an *attempt*. Between attempts, the command sleeps in the wait `Data`:
+//!
+//! | it sleeps | until |
+//! |---|---|
+//! | while its keys have no data | one of its keys is written, or its time-out |
+//! | while older blocked clients of this process wait for the same key | they have popped or left, a write adds enough elements for it too, or its time-out |
+//! | while its group has too many unacknowledged pops: 65,536, or about 80 MiB (about 64 MiB for a pop above 64 KiB) | some are acknowledged or expire, or its time-out |
+//! | during `CLIENT PAUSE`, at a node | the pause ends. Its time-out applies only if it has made an attempt and has found no data |
+//! | for 1.5 s after its node stops being the Sentinel master | that time has passed, or its time-out |
+//! | for 100 ms after a failed attempt, if its client has no other address to try, as at a gateway | a repeated attempt succeeds, even past its time-out, or fails in a way that a repetition cannot safely fix. A failed read of the ACL is repeated too |
+//!
+//! `CLIENT UNBLOCK` ends each of these. A command that has slept until its time-out makes one last attempt, which pops
+//! only if the previous attempt has found data.
+//!
+//! After an orderly close, the connection is closed, which drops the commands behind the blocking one. A command that
+//! has not slept yet still makes its first attempt, and pops if that finds data, even during `CLIENT PAUSE`. An element
+//! that it pops under a lease returns to its key if the reply is not delivered.
+//!
+//! ## Waits of earlier commands
+//!
+//! These waits apply to other commands, and delay a write that is pipelined behind one of them. [`Reason`] says what
+//! ends each one.
+//!
+//! | reason | the earlier command | after an orderly close, the write |
+//! |---|---|---|
+//! | `Users` | gives a password (`AUTH`, `HELLO`), shows users, or is `MONITOR` or `SYNC`. These read the ACL from the leader even if the local copy seems current | continues |
+//! | `Fence` | is a tracked read (250 ms at most), `CLIENT TRACKING`, or a tracking client's `PING` or `INFO` (1 s at most) | continues |
+//! | `CatchUp` | is a subscription or a subscriber's `PING`, and waits for this process's change feed | is dropped if the current attempt fails or takes more than 2.5 s, and otherwise continues |
+//! | `ClusterQuery` | is about all clients, such as `CLIENT LIST` | continues |
+//! | `Naming` | is a Sentinel command | continues |
+//! | `Kills` | is `CLIENT KILL`, which also withholds earlier replies that have not been sent | continues |
+//! | `BackgroundReply` | is `SAVE`, `SYNC`, or a command that a gateway forwards to a node, such as `ACL LIST` | is dropped |
 //!
 //! # Disconnection
 //!
-//! In the table, "it continues" means that the disconnection alone does not cancel the write, because a script may
-//! close its side of the connection and still read the replies. `serving::late_writes` then refuses the write if it has
-//! waited for too long. That module also lists the waits of the socket itself.
-//!
-//! `is_ending` means that no more input will come: the client has closed its side, or the node has stopped reading.
-//! `is_closing` means that the node closes the connection once the replies so far are sent.
+//! In the tables, "continues" means that an orderly close alone does not cancel the write, because a script may close
+//! its side of the connection and still read the replies. `serving::late_writes` then refuses the write if the
+//! connection has made no progress for 2 s. That module also lists the waits of the socket itself, and defines
+//! `is_ending`, `is_closing` and the related flags.
 
 use std::time::Instant;
 

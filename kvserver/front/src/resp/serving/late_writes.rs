@@ -20,6 +20,9 @@
 //! does not count. A connection is also late just after a pause of this process, because its input may have arrived at
 //! any time during the pause.
 //!
+//! The measurement begins when the node first reads the connection's commands. Time in the kernel's accept queue does
+//! not count, so a write that its client abandoned there is executed like a new one, however long it has waited.
+//!
 //! If a socket's receive buffer is full, the client's close (its FIN) is queued behind the bytes
 //! that did not fit, so the node cannot see it. The first write of a late connection with a full
 //! buffer therefore waits for a *drain*, in which the node reads ahead in order to find out whether
@@ -29,7 +32,12 @@
 //!
 //! These are all waits of a command outside the [processor](crate::resp::processor) and before a
 //! [batch](crate::resp::batch). A connection that is reset, killed or evicted during one of them loses its command. After
-//! an orderly close, a complete command continues under the rule above.
+//! an *orderly close* (a FIN), a complete command continues under the rule above. The exception is the two waits for a
+//! connection to be accepted: they do not count towards the 2 s, so the command is executed after an orderly close.
+//!
+//! Memory is *scarce* while more than a quarter of the clients' memory limit is used or reserved. A *memory permit*
+//! reserves a part of that limit for one connection. [`processor`](crate::resp::processor)'s module `wait` defines when
+//! key eviction is *behind*.
 //!
 //! | the command waits | until |
 //! |---|---|
@@ -38,9 +46,10 @@
 //! | for a new connection's protocol detection and TLS handshake | they complete; an unfinished handshake closes the connection after 10 s |
 //! | for the rest of its bytes, or for the `EXEC` of its transaction | the client sends them; if it disconnects first, nothing is executed |
 //! | in the socket, for a memory [permit](super::permits), if an argument has at least 64 KiB, or if memory is scarce and at least 16 KiB are unread | memory is free, or no other connection of its event loop holds a permit. If the holders make no progress for 2.5 s, and none of them is waiting for the store, the command proceeds without a permit |
-//! | for such a permit, if it is a write of at least 64 KiB and key eviction is behind | the previous row's conditions hold, or the client closes its side. But while another large write of its event loop waits for key eviction, only free memory or that close ends the wait, and there is no time limit |
+//! | for a memory permit, if it is a write of at least 64 KiB, key eviction is behind, and no other large write of its event loop waits for key eviction | memory is free, no other connection of its event loop holds a permit, the holders stall for 2.5 s as above, or the client closes its side |
+//! | for a memory permit, if it is a write of at least 64 KiB, key eviction is behind, and another large write of its event loop already waits for key eviction | memory is free, or the client closes its side; there is no time limit. Once no large write waits for key eviction, the previous row applies |
 //! | behind an earlier read whose large reply needs a permit | that read has its permit, and has been repeated |
-//! | for its client to read earlier replies, unless these are much shorter than their commands | the client reads, or `write_timeout` closes the connection; by default there is no time limit |
+//! | for its client to read earlier replies, unless these take at most about half as many bytes as their commands, and less than half of the clients' memory | the client reads, or `write_timeout` closes the connection; by default there is no time limit |
 //! | for the event loop, which is serving other connections or has ended this one's time slice | the next round of the event loop |
 //! | for a drain | 0.5 s have passed, 5 MiB have arrived, the client's close is seen, or memory becomes scarce (except after a process pause or a blocking command) |
 //! | for its event loop to distribute earlier pub/sub messages, if it publishes | the undistributed messages take at most a quarter of their limit. A subscriber that reads too slowly is disconnected, and delays no publisher |
@@ -51,10 +60,18 @@
 //!
 //! # Names
 //!
+//! These three describe the input of a connection. None of them alone refuses a write:
+//!
 //! - `has_client_left`: the kernel reports that the client has closed its side, possibly behind unread bytes.
+//! - `is_ending`: the node has noticed that close, or has decided to accept no more input, as at shutdown. Commands
+//!   that have already arrived may still be unread.
 //! - `has_ended`: the node has read all the input that it will ever read.
+//!
+//! These three describe what the node does:
+//!
 //! - `is_abandoned`: the connection is late, and its client has left. Its writes are refused.
 //! - `is_gone`: that verdict has been recorded, and is final.
+//! - `is_closing`: the node executes no more commands, and closes the connection once the replies so far are sent.
 
 use std::mem;
 use std::time::{Duration, Instant};
