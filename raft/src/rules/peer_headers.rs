@@ -51,7 +51,9 @@ impl Rules {
     /// detected.
     fn admit_leader(&mut self, leader: PeerId, term: &mut Term, header: &PeerHeader, now: Instant) {
         self.admit(leader, term, header, now);
-        self.drop_log_of_failed_bootstrap(*term, header, now);
+        if !self.drop_log_of_failed_bootstrap(leader, *term, header, now) {
+            *term = 0;
+        }
         if *term > 0 && !mistake!(ForgetsWhatLeadersHad) {
             let on_leaders_disk = LastAcknowledged {
                 storage_id: header.storage_id,

@@ -38,10 +38,12 @@
 //! leader, a majority of them can continue after a failure at any step.
 //!
 //! A log whose bootstrap is unfinished holds no client's write. A peer with such a log therefore
-//! discards it when it hears from the leader of another bootstrap. A log whose bootstrap is
-//! finished may hold clients' writes, so a peer with such a log ignores messages that carry another
-//! bootstrap number. Clusters that were bootstrapped separately therefore never mix their logs. A
-//! peer with an empty log never begins a bootstrap once it has heard of a finished one.
+//! discards it when it hears from the leader of another bootstrap. If the peer has already committed
+//! part of that log, it stops instead, and discards the log after its restart. A log whose
+//! bootstrap is finished may hold clients' writes, so a peer with such a log ignores messages that
+//! carry another bootstrap number. Clusters that were bootstrapped separately therefore never mix
+//! their logs. A peer with an empty log never begins a bootstrap once it has heard of a finished
+//! one.
 //!
 //! **An initial voter with a recorded id and an empty log** has replied to the first leader, but
 //! missed the first entry. If another peer later loses its data, both have empty logs, and they
@@ -84,6 +86,9 @@
 //! - A directory that is rolled back while all processes that had received its acknowledgements are
 //!   down, or have restarted since.
 //! - A leader's directory that lacks only the entries written after the leader's last message.
+//! - A directory that lacks only a candidate's vote for itself, which nobody records.
+//! - A rolled-back peer that learns of a later term before it gets the record that would reveal the
+//!   rollback. Records of earlier terms are not compared with the log.
 //! - A directory that is lost while another initial voter has no recorded id and all remaining
 //!   voters are down. The two empty directories are then a majority and may bootstrap a new
 //!   cluster. The new cluster and the old one ignore each other.
@@ -392,28 +397,46 @@ impl Rules {
     }
 
     /// Drops this peer's log if it comes from an unfinished bootstrap and the leader of `term`
-    /// belongs to another bootstrap.
+    /// belongs to another bootstrap. Returns false if the log cannot be dropped; the caller must
+    /// then refuse the leader's message.
     ///
-    /// Such a log holds no client's write, so it is safe to drop. Raft's usual consistency check
-    /// could not repair it, because different entries of two bootstraps may have the same index and
-    /// term.
+    /// Such a log holds no client's write, so it is safe to drop. It must never reach Raft's usual
+    /// consistency check, because different entries of two bootstraps may have the same index and
+    /// term. The check would take them for equal, and the log would become a mixture of both.
     pub(super) fn drop_log_of_failed_bootstrap(
         &mut self,
+        leader: PeerId,
         term: Term,
         header: &PeerHeader,
         now: Instant,
-    ) {
+    ) -> bool {
         let own = self.configuration().bootstrap();
         let is_other_bootstrap = !own.is_done() && own.differs_from(header.bootstrap);
-        if is_other_bootstrap
-            && term >= self.current_term
-            && !self.is_leader()
-            && self.commit_index == 0
-        {
-            crate::trace!(self, "REPL", "drops the log of a failed bootstrap");
-            self.truncate_from(1);
-            self.configuration_changed(now);
+        if !is_other_bootstrap || term < self.current_term {
+            return true;
         }
+        if self.detect_second_leader(term, leader) {
+            return false;
+        }
+
+        // This can happen only if a data directory was lost during the bootstrap. A running peer
+        // cannot take back a commit, but a restart resets the commit index.
+        if self.commit_index > 0 {
+            self.stop_for_contradiction(format!(
+                "node {leader} leads another bootstrap than the unfinished one that this node took \
+                 part in; restart this node"
+            ));
+            return false;
+        }
+
+        // A leader must step down before it truncates its log.
+        if term > self.current_term {
+            self.advance_to_term(term, now);
+        }
+        crate::trace!(self, "REPL", "drops the log of a failed bootstrap");
+        self.truncate_from(1);
+        self.configuration_changed(now);
+        true
     }
 
     /// The condition that keeps this peer from taking part in its cluster, if there is one.
@@ -468,3 +491,6 @@ impl Rules {
         storage_ids.filter(|pair| is_lost(*pair)).map(|(&peer, _)| peer).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

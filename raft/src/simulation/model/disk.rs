@@ -32,7 +32,8 @@ impl Disk {
         &self.stored
     }
 
-    pub(super) fn storage_id(&self) -> StorageId {
+    /// The id of the directory.
+    pub fn storage_id(&self) -> StorageId {
         self.persister.directory()
     }
 
