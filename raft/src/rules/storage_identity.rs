@@ -83,12 +83,16 @@
 //!
 //! # What is not detected
 //!
+//! The rollback of a single directory is outside Oarlock's fault model, so its detection is only a
+//! safety net. It must never raise a false alarm, because that permanently disables a healthy voter.
+//!
 //! - A directory that is rolled back while all processes that had received its acknowledgements are
 //!   down, or have restarted since.
 //! - A leader's directory that lacks only the entries written after the leader's last message.
 //! - A directory that lacks only a candidate's vote for itself, which nobody records.
 //! - A rolled-back peer that learns of a later term before it gets the record that would reveal the
-//!   rollback. Records of earlier terms are not compared with the log.
+//!   rollback. Records of earlier terms are not compared with the log, because a later leader may
+//!   rightly have truncated the acknowledged entries.
 //! - A directory that is lost while another initial voter has no recorded id and all remaining
 //!   voters are down. The two empty directories are then a majority and may bootstrap a new
 //!   cluster. The new cluster and the old one ignore each other.
@@ -420,11 +424,12 @@ impl Rules {
         }
 
         // This can happen only if a data directory was lost during the bootstrap. A running peer
-        // cannot take back a commit, but a restart resets the commit index.
+        // cannot take back a commit. A restart resets the commit index, unless the peer has already
+        // taken a snapshot.
         if self.commit_index > 0 {
             self.stop_for_contradiction(format!(
                 "node {leader} leads another bootstrap than the unfinished one that this node took \
-                 part in; restart this node"
+                 part in; restart this node, and replace it if it stops again"
             ));
             return false;
         }
