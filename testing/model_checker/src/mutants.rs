@@ -1,6 +1,6 @@
 //! Shows that the quick set finds the planted bugs of `raft/src/mistake.rs`.
 
-use std::process::{Command, ExitCode};
+use std::process::{Command, ExitCode, Output};
 
 use oarlock_raft::{MISTAKE_VARIABLE, Mistake};
 
@@ -22,7 +22,14 @@ fn exemption(mistake: Mistake) -> Option<&'static str> {
 
 /// Prints a table of the results. A process can activate only one mutant, so each gets its own.
 pub(crate) fn run() -> ExitCode {
-    let program = std::env::current_exe().expect("the program has a path");
+    // Otherwise a single violation in the unchanged rules would count as finding every mutant.
+    let baseline = run_quick_set("");
+    if !baseline.status.success() {
+        eprintln!("{}", String::from_utf8_lossy(&baseline.stdout));
+        eprintln!("the quick set fails without a planted bug");
+        return ExitCode::FAILURE;
+    }
+
     let mut missed = 0;
     println!("| Planted bug | Scenario | Transitions | Invariant |\n|---|---|---:|---|");
     for &mistake in Mistake::ALL {
@@ -32,8 +39,7 @@ pub(crate) fn run() -> ExitCode {
             continue;
         }
 
-        let output = Command::new(&program).arg("quick").env(MISTAKE_VARIABLE, &name).output();
-        let output = output.expect("the program can start itself");
+        let output = run_quick_set(&name);
         if let Some(cells) = violation(&String::from_utf8_lossy(&output.stdout)) {
             println!("| `{name}` | {cells} |");
         } else {
@@ -47,6 +53,13 @@ pub(crate) fn run() -> ExitCode {
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
+}
+
+/// Checks the quick set in a child process, with the mutant `name`. An empty name selects none.
+fn run_quick_set(name: &str) -> Output {
+    let program = std::env::current_exe().expect("the program has a path");
+    let output = Command::new(program).arg("quick").env(MISTAKE_VARIABLE, name).output();
+    output.expect("the program can start itself")
 }
 
 /// The table cells for the violation in `output`. A missed goal does not count as one.

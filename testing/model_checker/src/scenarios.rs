@@ -274,7 +274,8 @@ pub fn quick() -> Vec<Scenario> {
     ]
 }
 
-/// The same scenarios with wider bounds. They are checked before a release.
+/// The scenarios that are checked before a release. Each widens some bounds of a quick scenario. A
+/// few narrow another bound in return, so this set does not replace the quick set.
 pub fn full() -> Vec<Scenario> {
     vec![
         Scenario { terms: 2, delayed: 1, losses: Losses::None, ..PRE_VOTES },
