@@ -1,15 +1,16 @@
 //! A write that its client has abandoned is not executed after that client's later writes.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::thread;
 use std::time::Duration;
 
+use oarlock_kernel::Disk;
 use oarlock_processes::Signal;
 use redis::Commands as _;
 
 use crate::links::Links;
-use crate::support::processes::{Nodes, wait_for};
+use crate::support::processes::{Nodes, host_of, is_simulated, wait_for};
 
 /// The length of an injected outage. It is longer than any process pause or network silence that a
 /// node tolerates.
@@ -43,6 +44,43 @@ fn a_node_that_wakes_from_a_pause_executes_only_the_writes_of_clients_that_still
     assert_eq!(staying.recv_response().unwrap(), redis::Value::Int(1));
     nodes.log(paused).wait_for("disconnected while its commands were waiting");
     assert_eq!(value_of(&nodes, paused, "order"), "shipped");
+}
+
+#[virtual_time::test]
+fn a_node_that_starts_slowly_executes_only_the_writes_of_clients_that_still_wait() {
+    // Only a simulated disk can be slowed down on request.
+    if !is_simulated() {
+        return;
+    }
+    let mut nodes = Nodes::start();
+    let leader = nodes.leader();
+    let starting = leader % 3 + 1;
+    let address = nodes.client_addr(starting);
+    let send = |command: &str| {
+        let mut stream = wait_for("the port is bound", || TcpStream::connect(&address).ok());
+        stream.write_all(command.as_bytes()).unwrap();
+        stream
+    };
+    let reply = |stream: TcpStream| BufReader::new(stream).lines().next().unwrap().unwrap();
+
+    // The node binds its port, and then syncs the recovered log before it accepts connections.
+    nodes.kill(starting);
+    host_of(starting).change_disk(|disk| disk.sync_time = OUTAGE..OUTAGE * 2);
+    nodes.start_node(starting);
+    drop(send("SET order paid\r\n"));
+    let staying = send("INCR visits\r\n");
+    write_until_answered(&nodes, leader, "order", "shipped");
+    thread::sleep(OUTAGE);
+    host_of(starting).change_disk(|disk| *disk = Disk::default());
+
+    assert_eq!(reply(staying), ":1");
+    assert_eq!(value_of(&nodes, starting, "order"), "shipped");
+    nodes.log(starting).wait_for("disconnected while its commands were waiting");
+
+    // The node now accepts connections at once, so a script may close its side, as `nc` does.
+    let script = send("SET order delivered\r\n");
+    script.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(reply(script), "+OK");
 }
 
 #[virtual_time::test]

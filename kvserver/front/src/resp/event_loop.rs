@@ -6,7 +6,6 @@
 pub(super) mod scheduling;
 
 use std::collections::BTreeSet;
-use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -19,7 +18,7 @@ use rustc_hash::FxHashMap;
 use self::scheduling::with_default_scheduling;
 use super::connection::unconfirmed::HOLD_MAX;
 use super::connection::{ClientSocket, addr_of};
-use super::event_queue::{AddressKind, EventQueue, Events, Hold};
+use super::event_queue::{EventQueue, Events, Hold, NewConnection};
 use super::server_state::drops::DropReason;
 use super::serving::deliveries::Deliveries;
 use super::serving::fan_out::{FanOut, Step};
@@ -179,8 +178,8 @@ impl EventLoop {
         for (token, event) in events.announced {
             self.drive(token, |driver, socket| driver.on_announced(token, socket, event));
         }
-        for (stream, address_kind) in events.streams {
-            self.accept(stream, address_kind);
+        for connection in events.streams {
+            self.accept(connection);
         }
 
         for token in events.to_disconnect {
@@ -269,7 +268,8 @@ impl EventLoop {
     }
 
     /// Begins to serve a new connection, which the listener has already counted.
-    fn accept(&mut self, stream: TcpStream, address_kind: AddressKind) {
+    fn accept(&mut self, connection: NewConnection) {
+        let NewConnection { stream, address_kind, queued_at } = connection;
         let clients_max = self.driver.port.front.clients_max();
         let connections = self.driver.port.connections.load(Ordering::Relaxed);
         let is_over_limit = connections > clients_max;
@@ -295,6 +295,7 @@ impl EventLoop {
 
         match added {
             Ok(mut socket) if self.shutdown_deadline.is_none() => {
+                socket.count_wait_for_accept(queued_at);
                 self.driver.set_opening_deadline(&mut socket);
                 self.sockets.insert(token, socket);
                 // This registers the connection's deadline.

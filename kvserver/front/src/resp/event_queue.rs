@@ -28,7 +28,7 @@ pub(super) type Hold = Arc<dyn Send + Sync>;
 #[derive(Default)]
 pub(super) struct Events {
     /// New connections.
-    pub(super) streams: Vec<(TcpStream, AddressKind)>,
+    pub(super) streams: Vec<NewConnection>,
     /// [`EventQueue::take`] leaves these in the queue.
     pub(super) published: Published,
     pub(super) answered: Vec<AnsweredBatch>,
@@ -43,6 +43,14 @@ pub(super) struct Events {
     pub(super) announced: Vec<(u64, SentinelEvent)>,
     /// Set when the port is closing. Connections that remain at this time are dropped.
     pub(super) shutdown_deadline: Option<Instant>,
+}
+
+/// A connection that has been accepted, and that no event loop serves yet.
+pub(super) struct NewConnection {
+    pub(super) stream: TcpStream,
+    pub(super) address_kind: AddressKind,
+    /// The earliest time at which it may have entered the kernel's accept queue.
+    pub(super) queued_at: Instant,
 }
 
 /// The kind of address at which a connection has arrived.

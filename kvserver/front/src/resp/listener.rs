@@ -17,7 +17,7 @@ use super::connection::tls::SESSION_BYTES;
 use super::event_loop::scheduling::use_batch_scheduling;
 use super::event_loop::{DETECTING_MAX, EventLoop};
 use super::event_queue::poller::Poller;
-use super::event_queue::{AddressKind, EventQueue};
+use super::event_queue::{AddressKind, EventQueue, NewConnection};
 use super::server_state::FrontEnd;
 use super::serving::memory::LoopHandle;
 use super::serving::{OtherProtocol, PortState, PortTls};
@@ -156,10 +156,11 @@ impl RespListener {
 
     fn accept(&self, listener: Listener, address_kind: AddressKind) -> io::Result<()> {
         let dispatcher = Arc::clone(&self.acceptors.dispatcher);
-        let accept_thread = listener.accept("resp-accept", move |stream| {
+        let serve = move |stream: TcpStream, queued_at: Instant| {
             dispatcher.wait_for_room();
-            dispatcher.dispatch(stream, address_kind);
-        })?;
+            dispatcher.dispatch(NewConnection { stream, address_kind, queued_at });
+        };
+        let accept_thread = listener.accept_with_arrival_time("resp-accept", serve)?;
         self.acceptors.threads.lock().push(accept_thread);
         Ok(())
     }
@@ -182,7 +183,8 @@ impl RespListener {
     /// Serves a connection that was accepted elsewhere.
     pub fn serve_stream(&self, stream: TcpStream) {
         let dispatcher = &self.acceptors.dispatcher;
-        dispatcher.dispatch(stream, dispatcher.address_kind);
+        let address_kind = dispatcher.address_kind;
+        dispatcher.dispatch(NewConnection { stream, address_kind, queued_at: Instant::now() });
     }
 
     /// Closes the port: stops accepting, answers the commands that have already arrived, closes all
@@ -232,17 +234,17 @@ impl Dispatcher {
         self.port.front.clients_max() + EXTRA_CONNECTIONS_MAX
     }
 
-    /// Passes `stream` to the next event loop, or closes it if the port has too many connections.
-    fn dispatch(&self, stream: TcpStream, address_kind: AddressKind) {
+    /// Passes `connection` to the next event loop, or closes it if the port has too many connections.
+    fn dispatch(&self, connection: NewConnection) {
         let connections = self.port.connections.fetch_add(1, Ordering::Relaxed);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % self.port.loops.len();
-        let mut stream = Some(stream);
+        let mut connection = Some(connection);
         if connections < self.connections_max() {
             let events = &self.port.loops[turn].events;
-            events.push(|events| events.streams.extend(stream.take().zip(Some(address_kind))));
+            events.push(|events| events.streams.extend(connection.take()));
         }
-        if let Some(stream) = stream {
-            self.port.reject_connection(stream);
+        if let Some(connection) = connection {
+            self.port.reject_connection(connection.stream);
         }
     }
 

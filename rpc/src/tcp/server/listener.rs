@@ -7,11 +7,12 @@ use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 use oarlock_sync::threads::Thread;
-use rustix::io::Errno;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::{Errno, retry_on_intr};
 use socket2::SockRef;
 
 use crate::tcp::socket;
@@ -30,6 +31,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Listener {
     sockets: Vec<TcpListener>,
+    /// The kernel queues connections from this time on, although no thread accepts them yet. For a
+    /// socket that was bound elsewhere, this is the time at which the listener took it over.
+    bound_at: Instant,
 }
 
 impl Listener {
@@ -40,6 +44,7 @@ impl Listener {
         let mut bound = Vec::new();
         let mut missing = None;
         let addresses: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
+        let bound_at = Instant::now();
         for &address in &addresses {
             // With port 0, each socket would get a different port, so only the first is bound.
             if bound.contains(&address) || (address.port() == 0 && !bound.is_empty()) {
@@ -59,7 +64,7 @@ impl Listener {
         }
 
         match (sockets.is_empty(), missing) {
-            (false, _) => Ok(Self { sockets }),
+            (false, _) => Ok(Self { sockets, bound_at }),
             (true, Some(error)) => Err(error),
             (true, None) => Err(io::Error::new(ErrorKind::NotFound, "the name has no address")),
         }
@@ -77,9 +82,21 @@ impl Listener {
 
     /// Starts a thread for each socket, which hands every connection to `serve`.
     pub fn accept(
-        mut self,
+        self,
         thread_name: &str,
         serve: impl Fn(TcpStream) + Send + Sync + 'static,
+    ) -> io::Result<Accepting> {
+        self.accept_with_arrival_time(thread_name, move |stream, _| serve(stream))
+    }
+
+    /// Like [`accept`](Self::accept). `serve` also gets the earliest time at which the connection
+    /// may have entered the kernel's accept queue. That time does not account for a process pause
+    /// that began while the queue was empty.
+    #[doc(hidden)]
+    pub fn accept_with_arrival_time(
+        mut self,
+        thread_name: &str,
+        serve: impl Fn(TcpStream, Instant) + Send + Sync + 'static,
     ) -> io::Result<Accepting> {
         let serve = Arc::new(serve);
         // If an error returns early, dropping `accepting` ends the threads already started.
@@ -90,8 +107,8 @@ impl Listener {
             let socket = Arc::new(socket);
             let ended = ended.clone();
             let serve = Arc::clone(&serve);
-            let accepted = Arc::clone(&socket);
-            let body = move || accept_all(|| accepted.accept(), &ended, &*serve);
+            let mut queue = AcceptQueue { socket: Arc::clone(&socket), empty_at: self.bound_at };
+            let body = move || accept_all(|| queue.accept(), &ended, &*serve);
             let thread = Thread::needed(thread_name).spawn(body)?;
             accepting.threads.push((socket, thread));
         }
@@ -101,7 +118,7 @@ impl Listener {
 
 impl From<TcpListener> for Listener {
     fn from(socket: TcpListener) -> Self {
-        Self { sockets: vec![socket] }
+        Self { sockets: vec![socket], bound_at: Instant::now() }
     }
 }
 
@@ -147,10 +164,40 @@ impl Drop for Accepting {
     }
 }
 
+/// The kernel's queue of the connections that one socket has not accepted yet.
+///
+/// `accept` does not report how long a connection has waited. But every queued connection arrived
+/// after the queue was last empty. That bound holds whatever has delayed the accept thread: a slow
+/// start, a lack of file descriptors, or a `serve` callback that blocks.
+struct AcceptQueue {
+    socket: Arc<TcpListener>,
+    /// When the queue was last known to be empty.
+    empty_at: Instant,
+}
+
+impl AcceptQueue {
+    /// Waits for a connection, and returns it with the earliest time at which it may have arrived.
+    fn accept(&mut self) -> io::Result<(TcpStream, Instant)> {
+        let was_empty = self.is_empty();
+        let accepted = self.socket.accept();
+        // On an empty queue, `accept` returns as soon as a connection arrives. So the queue has
+        // been empty until now, however long the call has blocked.
+        if was_empty {
+            self.empty_at = Instant::now();
+        }
+        accepted.map(|(stream, _)| (stream, self.empty_at))
+    }
+
+    fn is_empty(&self) -> bool {
+        let mut polled = [PollFd::new(&*self.socket, PollFlags::IN)];
+        retry_on_intr(|| poll(&mut polled, Some(&Timespec::default()))) == Ok(0)
+    }
+}
+
 fn accept_all(
-    mut accept: impl FnMut() -> io::Result<(TcpStream, SocketAddr)>,
+    mut accept: impl FnMut() -> io::Result<(TcpStream, Instant)>,
     ended: &Receiver<Infallible>,
-    serve: &(impl Fn(TcpStream) + ?Sized),
+    serve: &(impl Fn(TcpStream, Instant) + ?Sized),
 ) {
     let mut failures = 0;
     loop {
@@ -160,9 +207,9 @@ fn accept_all(
             return;
         }
         match accepted {
-            Ok((stream, _)) => {
+            Ok((stream, arrived_at)) => {
                 failures = 0;
-                serve(stream);
+                serve(stream, arrived_at);
             }
             Err(e) => {
                 failures += 1;
@@ -216,14 +263,32 @@ mod tests {
             if calls % 2 == 1 {
                 Err(Errno::CONNABORTED.into())
             } else {
-                Ok((stream.try_clone()?, address))
+                Ok((stream.try_clone()?, Instant::now()))
             }
         };
 
-        let began = std::time::Instant::now();
-        accept_all(accept, &ended, &|_| served.set(served.get() + 1));
+        let began = Instant::now();
+        accept_all(accept, &ended, &|_, _| served.set(served.get() + 1));
         assert_eq!(served.get(), FAILURES);
         assert!(began.elapsed() < ACCEPT_PAUSE * FAILURES / 2, "it pauses after each");
+    }
+
+    #[virtual_time::test]
+    fn the_arrival_time_includes_a_wait_for_the_accept_thread_but_no_idle_time() {
+        const WAIT: Duration = Duration::from_secs(5);
+        let listener = Listener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let (sender, waits) = bounded(2);
+        let serve = move |_: TcpStream, arrived_at: Instant| {
+            sender.send(arrived_at.elapsed()).unwrap();
+            std::thread::sleep(WAIT);
+        };
+        let _accepting = listener.accept_with_arrival_time("test-accept", serve).unwrap();
+
+        std::thread::sleep(WAIT);
+        let _streams = [(); 2].map(|()| TcpStream::connect(address).unwrap());
+        assert!(waits.recv().unwrap() < WAIT / 2, "the first connection has not waited");
+        assert!((WAIT..WAIT * 2).contains(&waits.recv().unwrap()));
     }
 
     #[test]

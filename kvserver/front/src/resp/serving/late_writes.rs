@@ -20,8 +20,9 @@
 //! does not count. A connection is also late just after a pause of this process, because its input may have arrived at
 //! any time during the pause.
 //!
-//! The measurement begins when the node first reads the connection's commands. Time in the kernel's accept queue does
-//! not count, so a write that its client abandoned there is executed like a new one, however long it has waited.
+//! The wait for a new connection to be accepted counts too. Its exact length is unknown, so input that is already there
+//! when an event loop takes the connection counts as waiting since the kernel's accept queue was last empty. The
+//! estimate can be too long: after a start that took 2 s, every queued connection with input is late, even the newest.
 //!
 //! If a socket's receive buffer is full, the client's close (its FIN) is queued behind the bytes
 //! that did not fit, so the node cannot see it. The first write of a late connection with a full
@@ -32,8 +33,7 @@
 //!
 //! These are all waits of a command outside the [processor](crate::resp::processor) and before a
 //! [batch](crate::resp::batch). A connection that is reset, killed or evicted during one of them loses its command. After
-//! an *orderly close* (a FIN), a complete command continues under the rule above. The exception is the two waits for a
-//! connection to be accepted: they do not count towards the 2 s, so the command is executed after an orderly close.
+//! an *orderly close* (a FIN), a complete command continues under the rule above.
 //!
 //! Memory is *scarce* while more than a quarter of the clients' memory limit is used or reserved. A *memory permit*
 //! reserves a part of that limit for one connection. [`processor`](crate::resp::processor)'s module `wait` defines when
@@ -43,6 +43,7 @@
 //! |---|---|
 //! | for a new connection to be accepted, while the node starts | the node has recovered its log and started its replicas. It binds its port before that, so the kernel queues the connection; there is no time limit |
 //! | for a new connection to be accepted, if the port requires a password and has 128 connections more than its client limit | another connection closes. Without a password, the new connection is refused instead |
+//! | for a new connection to be accepted, if the process has no free file descriptor | one is free, which is checked every 100 ms |
 //! | for a new connection's protocol detection and TLS handshake | they complete; an unfinished handshake closes the connection after 10 s |
 //! | for the rest of its bytes, or for the `EXEC` of its transaction | the client sends them; if it disconnects first, nothing is executed |
 //! | in the socket, for a memory [permit](super::permits), if an argument has at least 64 KiB, or if memory is scarce and at least 16 KiB are unread | memory is free, or no other connection of its event loop holds a permit. If the holders make no progress for 2.5 s, and none of them is waiting for the store, the command proceeds without a permit |

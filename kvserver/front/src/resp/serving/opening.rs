@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::{Disposition, Driver, HandshakeTime, LINGER_MAX, LOGIN_TIMEOUT, TOO_MANY_CLIENTS};
+use super::{
+    Disposition, Driver, HandshakeTime, LINGER_MAX, LOGIN_TIMEOUT, TOO_MANY_CLIENTS, late_writes,
+};
 use crate::resp::connection::plaintext::PlaintextRefusal;
 use crate::resp::connection::{ClientSocket, Phase, SILENCE_MAX, is_transient};
 use crate::resp::event_queue::ClientHandle;
@@ -146,6 +148,9 @@ impl Driver {
         token: u64,
         socket: &mut ClientSocket,
     ) -> io::Result<Disposition> {
+        // Commands can arrive together with the client's last handshake message, and then share its
+        // wait for a round that has time for handshakes.
+        self.note_lateness(socket);
         let was_handshaking = socket.owes_handshake();
         if self.handshake_time.round != self.now {
             self.handshake_time = HandshakeTime { round: self.now, spent: Duration::ZERO };
@@ -172,6 +177,7 @@ impl Driver {
             self.set_opening_deadline(socket);
         }
         if clear.is_empty() {
+            late_writes::on_waiting_for_input(socket);
             return Ok(if socket.input.has_ended { Disposition::Close } else { Disposition::Keep });
         }
 

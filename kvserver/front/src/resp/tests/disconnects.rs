@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
+use oarlock_rpc::tcp::Listener;
+
 use super::line_client::Client;
 use super::other_nodes::Pair;
 use super::port::{Port, exchange, read_all};
@@ -371,6 +373,42 @@ fn a_write_behind_a_slow_request_needs_a_connected_client_only_if_it_has_waited_
         assert_eq!(client.reply().starts_with("-TRYAGAIN"), value == "1");
         assert_eq!(Client::of(&port).ask("GET n"), value, "{delay:?}, left: {has_left}");
     }
+}
+
+#[virtual_time::test]
+fn a_write_in_the_accept_queue_needs_a_connected_client_only_if_it_has_waited_too_long() {
+    for (wait, has_left, reply) in
+        [(LATE_AFTER / 2, true, ":1"), (LATE_AFTER, false, ":1"), (LATE_AFTER, true, "-TRYAGAIN")]
+    {
+        let listener = Listener::bind("127.0.0.1:0").unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let mut client = Client(BufReader::new(stream));
+        client.send("INCR n");
+        if has_left {
+            client.0.get_ref().shutdown(Shutdown::Write).unwrap();
+        }
+        thread::sleep(wait);
+
+        let store = Arc::new(TestStore::default()) as Arc<dyn Store>;
+        let front = FrontEnd::new(store, RespOptions::default());
+        let _port = RespListener::start(listener, front, None).unwrap();
+        assert!(client.reply().starts_with(reply), "{wait:?}, left: {has_left}");
+    }
+}
+
+#[virtual_time::test]
+fn idle_time_of_the_port_or_of_a_new_connection_does_not_make_the_first_write_late() {
+    let port = Port::open(RespOptions::default(), None);
+    let send_and_close = |mut script: TcpStream| {
+        script.write_all(b"SET k v\r\n").unwrap();
+        script.shutdown(Shutdown::Write).unwrap();
+        read_all(script)
+    };
+    let idle = port.connect();
+    thread::sleep(LATE_AFTER * 2);
+
+    assert_eq!(send_and_close(port.connect()), "+OK\r\n");
+    assert_eq!(send_and_close(idle), "+OK\r\n");
 }
 
 #[virtual_time::test]
