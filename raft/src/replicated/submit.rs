@@ -16,7 +16,7 @@
 //! | while the log writer makes a finished snapshot the current one | that is durable. On a full disk, the log writer also deletes the obsolete files first | `writer.rs` |
 //! | for space on the leader's own disk, if the disk filled up after the append and the majority needs this copy | space is free, which is checked every 250 ms, or another peer leads | `rules/state/disk_space.rs` |
 //! | for replication | a majority has synced the entry. A leader that loses its majority steps down, and the next leader commits or overwrites the entry | `rules/replication.rs` |
-//! | for a follower that the majority needs, but that cannot take entries | that follower has acknowledged earlier messages, caught up from the log or a snapshot, applied half of its backlog, or freed disk space | `rules/state/progress.rs` |
+//! | for a follower that the majority needs, but that cannot take entries | that follower has acknowledged earlier messages, caught up from the log or a snapshot, applied half of its backlog, or freed disk space | `rules/state/progress.rs`, `rules/unsaved.rs`, `rules/state/disk_space.rs` |
 //! | while a backup has frozen the commit index | the backup releases it, or the hold expires | `rules/commit_hold.rs` |
 //! | for the applier's earlier work: entries, reads, and the start of a snapshot | that work is done | `rules/apply.rs` |
 //! | while unsaved changes fill their share of memory or disk space | the snapshot has progressed or completed | `rules/state/unsaved.rs` |

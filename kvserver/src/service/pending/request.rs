@@ -1,26 +1,33 @@
 //! One pending request: what its next attempt carries, and what each reply means for it.
 //!
-//! All attempts of a write carry the same request id, so the write takes effect once, whichever attempt is
-//! executed. A write is *in doubt* while an attempt with its operations is in flight, or has ended with an unknown
-//! result.
+//! All attempts of a write carry the same request id, unless its session is evicted (see below). So the write takes
+//! effect at most once, whichever attempt is executed. The exception is a gateway's request whose id the receiving node
+//! replaces (`is_deduplicated` is false): each of its attempts may be executed.
+//!
+//! A write is *in doubt* while an attempt with its operations is in flight, or has ended with an unknown result.
 //!
 //! # Late writes
 //!
-//! A write is *late* once [`LATE_AFTER`] has passed since its front end last knew that its clients were connected.
-//! Those clients may have given up and written a newer value through another node, so the operations must no longer be
-//! executed. The request *goes back* to the front end instead, which means that each operation is answered with
-//! [`OpError::Deferred`]. The front end then resends the operations of the clients that are still connected.
+//! A write is *late* once [`LATE_AFTER`] has passed since its front end added it to a batch. Its clients may have
+//! given up and written a newer value through another node, so the operations must no longer be executed. The request
+//! *goes back* to the front end instead, which means that each operation is answered with [`OpError::Deferred`]. The
+//! front end then resends the operations of the clients that are still connected. A write that comes from code in this
+//! process instead of a network client never becomes late.
 //!
 //! The next attempt of a late write is therefore a *cancellation*: the request id without any operation. If an earlier
-//! attempt was executed, the session returns its answers. Otherwise the cancellation uses up the id, so that no earlier
-//! attempt can be executed later, and the request goes back.
+//! attempt was executed, the session returns its answers. The write then stops being late, and its operations are sent
+//! again to get the complete reply; the session table does not execute them twice. Otherwise the cancellation uses up
+//! the id, so that no earlier attempt can be executed later, and the request goes back. For a request that is not
+//! deduplicated, the cancellation proves nothing about earlier attempts, so an unknown result stays unknown.
 //!
 //! A late write sends a cancellation even if no attempt can have been executed. The committed cancellation proves that
 //! the group is available. Without that proof, the write would go back and get a new deadline again and again, and its
 //! client would never get an error during an outage.
 //!
-//! Such a write skips the cancellation only if the leader is known to be working on a slow command. The deadline clock
-//! is stopped then anyway, and the cancellation would have to wait for that command.
+//! Such a write skips the cancellation in two cases:
+//! - The deadline clock is stopped, because the leader is working on a slow command or a large transfer is in progress.
+//!   The write would not time out then anyway, and the cancellation might have to wait for that work.
+//! - The node that serves a gateway has replied that it is in `CLIENT PAUSE`. A late read goes back then too.
 //!
 //! # Evicted sessions
 //!
@@ -30,7 +37,8 @@
 //! (`born`) is set to a log index that was applied before the write's first attempt. The [session
 //! table](oarlock_sessions::table) refuses to create a session if an evicted session was used after its `born` index.
 //! If an attempt had been executed, the evicted session would have been used after that index. So the new session is
-//! accepted only if the write has not been executed.
+//! accepted only if the write has not been executed. If it is refused, or if no suitable index is known, the caller
+//! gets an unknown result, unless an attempt that is still in flight settles the outcome.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
