@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use super::servers::{ADDRESS, Fault, Kind};
-use super::site::Site;
+use super::site::{Site, said};
 use super::writer::Writer;
 use crate::support::processes::wait_for;
 
@@ -63,6 +63,33 @@ fn damaged_backups_without_an_owner_are_not_claimed() {
 
     bucket.delete(&damaged).unwrap();
     wait_for("a new backup", || site.server.names("/backups/scheduled-").pop());
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn a_manual_backup_identifies_the_owner_of_damaged_scheduled_backups() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d --no-archive");
+    let back_up =
+        |site: &Site| site.tool(&["backup", ADDRESS, "--addr", &site.nodes.client_addr(1)]);
+    let manual = back_up(&site);
+    assert!(manual.status.success(), "{manual:?}");
+    (1..=3).for_each(|id| site.nodes.terminate(id));
+    let bucket = site.server.bucket();
+    bucket.delete(&site.server.names("/.owner")).unwrap();
+    for name in site.server.names("/backups/scheduled-") {
+        bucket.put(&name, b"damaged").unwrap();
+    }
+
+    site.server.set(Fault::Down);
+    for id in 1..=3 {
+        std::fs::remove_dir_all(site.nodes.dir_of(id)).unwrap();
+    }
+    (1..=3).for_each(|id| site.nodes.start_node(id));
+    site.nodes.wait_for_bootstrap();
+    site.server.set(Fault::None);
+
+    let foreign = back_up(&site);
+    assert!(said(&foreign).contains("a different cluster with the same id"), "{foreign:?}");
 }
 
 #[test]

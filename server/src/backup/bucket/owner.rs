@@ -58,10 +58,15 @@ pub(in crate::backup) fn claim(
 }
 
 /// Fails if `cluster` has an owner other than the cluster with this `bootstrap` number. A folder that has only manual
-/// backups has no owner.
+/// backups has no owner. Next to damaged scheduled backups, a manual one does identify the owner, as in [`claim`].
 pub(super) fn check(cluster: &ClusterFolder, bootstrap: u64) -> Result<Evidence, Error> {
     let evidence = match recorded_in(cluster)? {
-        None => infer_from_backups(cluster, bootstrap, |origin| origin == Origin::Schedule)?,
+        None => {
+            match infer_from_backups(cluster, bootstrap, |origin| origin == Origin::Schedule)? {
+                Evidence::Unreadable(_) => infer_from_backups(cluster, bootstrap, |_| true)?,
+                readable @ Evidence::Owner(_) => readable,
+            }
+        }
         recorded => Evidence::Owner(recorded),
     };
     if matches!(evidence, Evidence::Owner(Some(owner)) if owner != bootstrap) {
