@@ -61,6 +61,10 @@ fn damaged_backups_without_an_owner_are_not_claimed() {
     site.wait_for_finding("backup_place_fails", "cannot tell which cluster owns");
     assert!(site.server.names("/.owner").is_empty());
 
+    let dir = tempfile::tempdir().unwrap();
+    let restore = site.tool(&["restore", ADDRESS, "--dir", dir.path().to_str().unwrap()]);
+    assert!(said(&restore).contains("may be from a different cluster"), "{restore:?}");
+
     bucket.delete(&damaged).unwrap();
     wait_for("a new backup", || site.server.names("/backups/scheduled-").pop());
 }

@@ -21,7 +21,7 @@ pub(in crate::backup) struct Manifest {
     /// Whether this manual backup was added while the folder's owner could not be determined. Such a backup is not
     /// evidence of the owner, or else any cluster could claim the folder by making one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) may_be_foreign: bool,
+    pub(in crate::backup) may_be_foreign: bool,
 }
 
 /// Why a manifest cannot be parsed.

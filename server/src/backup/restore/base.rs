@@ -56,6 +56,12 @@ impl Base {
             && self.path.starts_with(cluster.backups().to_string())
     }
 
+    /// Whether this backup was added to a bucket whose owner could not be determined.
+    pub(super) fn may_be_foreign(&self) -> bool {
+        let manifest = self.stored.as_ref().and_then(|stored| stored.manifest.as_ref().ok());
+        manifest.is_some_and(|it| it.may_be_foreign)
+    }
+
     pub(super) fn began(&self) -> Option<Moment> {
         if let Origin::Dated(Reverse(moment)) = self.origin { Some(moment) } else { None }
     }

@@ -72,6 +72,15 @@ pub fn replay(
     }
 
     let Groups(groups) = groups;
+    if let Some(base) = groups.iter().filter_map(|it| it.route.base).find(|it| it.may_be_foreign())
+    {
+        observer.warn(&format!(
+            "{} was made while the earlier backups in its folder were damaged, so it may be from a different cluster \
+             with the same id, such as one that was started empty. Check the data. To restore an earlier backup, \
+             give its address as `oarlock backup list` shows it",
+            base.path.display()
+        ));
+    }
     for warning in groups.iter().filter_map(|it| it.route.warning()) {
         observer.warn(&warning);
     }
