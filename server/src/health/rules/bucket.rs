@@ -19,6 +19,9 @@ enum Fault {
     /// The nodes' errors cannot be compared, because each node fails at a different request. With a wrong key, for
     /// example, the leader cannot upload a log object while another node cannot list the backups.
     Unusable,
+    /// The archive lags, and no node has an upload error that explains it. A failed listing or an overdue backup at
+    /// another node must not hide this, because only this finding says that recent writes are not in the bucket.
+    Slow,
     /// Something that every node sees in the bucket. This is the finding's sentence without the node's id.
     Observation(String),
 }
@@ -30,7 +33,9 @@ pub(super) fn reported_findings(view: &ClusterView) -> Vec<Finding> {
     for (node, report) in view.reports() {
         for finding in &report.findings {
             let finding = Finding { node: Some(node), ..finding.clone() };
-            let Some(key) = report.backup_bucket.as_deref().zip(fault_of(&finding, node)) else {
+            let bucket = report.backup_bucket.as_deref();
+            let Some(key) = bucket.and_then(|it| Some((it, fault_of(view, it, &finding, node)?)))
+            else {
                 findings.push(finding);
                 continue;
             };
@@ -44,7 +49,14 @@ pub(super) fn reported_findings(view: &ClusterView) -> Vec<Finding> {
     findings
 }
 
-fn fault_of(finding: &Finding, node: u64) -> Option<Fault> {
+fn has_upload_error(view: &ClusterView, bucket: &str) -> bool {
+    let users =
+        view.reports().filter(|(_, report)| report.backup_bucket.as_deref() == Some(bucket));
+    let mut findings = users.flat_map(|(_, report)| &report.findings);
+    findings.any(|it| it.kind == Kind::ArchiveFailed && !it.sentence.contains(LAGGING))
+}
+
+fn fault_of(view: &ClusterView, bucket: &str, finding: &Finding, node: u64) -> Option<Fault> {
     let is_observation = match finding.kind {
         Kind::ArchiveGap => true,
         Kind::BackupPlaceFails => !finding.sentence.contains(UNUSABLE_DESTINATION),
@@ -52,6 +64,8 @@ fn fault_of(finding: &Finding, node: u64) -> Option<Fault> {
     };
     if is_observation {
         Some(Fault::Observation(finding.sentence.replace(&format!("node {node} "), "")))
+    } else if finding.kind == Kind::ArchiveFailed && !has_upload_error(view, bucket) {
+        Some(Fault::Slow)
     } else {
         SYMPTOMS.contains(&finding.kind).then_some(Fault::Unusable)
     }

@@ -632,3 +632,19 @@ fn a_fault_of_a_shared_bucket_is_one_finding_that_lists_the_nodes() {
     report(&mut view, 3).backup_bucket = None;
     assert_eq!(kinds(&view).len(), 9);
 }
+
+#[test]
+fn a_lagging_archive_is_not_hidden_by_another_nodes_overdue_backup() {
+    let mut view = cluster(&[&[1, 2, 3]]);
+    for (node, kind, symptom) in [
+        (1, Kind::ArchiveFailed, "cannot archive its log: s3://shop does not keep up"),
+        (2, Kind::ArchiveFailed, "cannot archive its log: s3://shop does not keep up"),
+        (3, Kind::BackupOverdue, "knows of no scheduled backup from the last two periods"),
+    ] {
+        let report = report(&mut view, node);
+        report.backup_bucket = Some("s3://shop".to_owned());
+        report.findings = vec![Finding::new(kind, format!("Node {node} {symptom}."), "")];
+    }
+    let found = kinds(&view);
+    assert!(found.len() == 2 && found.contains(&(Kind::ArchiveFailed, Some(1))), "{found:?}");
+}
