@@ -140,6 +140,46 @@ fn a_long_message_arrives_while_clients_keep_blocking_on_new_keys() {
 }
 
 #[virtual_time::test]
+fn a_long_message_is_transferred_once_and_no_event_is_lost_when_the_filter_grows() {
+    let nodes = Nodes::start();
+    let replies = Arc::<Link>::default();
+    let (_proxies, gateway) = gateway_behind(&nodes, &replies);
+    let mut publisher = nodes.redis(1);
+    let [mut subscriber, mut worker] = [(); 2].map(|()| gateway.redis());
+    execute(&mut subscriber, "SUBSCRIBE news");
+    subscriber.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    let mut receive = || {
+        let message = redis::Msg::from_owned_value(subscriber.recv_response().unwrap()).unwrap();
+        message.get_payload::<String>().unwrap()
+    };
+    let long = "x".repeat(MESSAGE_BYTES);
+    replies.slow(Duration::from_millis(100));
+
+    let began = Instant::now();
+    publisher.publish::<_, _, ()>("news", &long).unwrap();
+    assert_eq!(receive().len(), MESSAGE_BYTES);
+    let one_transfer = began.elapsed();
+
+    // The worker's key extends the gateway's filter during the second transfer.
+    let began = Instant::now();
+    publisher.publish::<_, _, ()>("news", &long).unwrap();
+    sleep(Duration::from_secs(1));
+    worker.send_packed_command(b"BLPOP jobs 0\r\n").unwrap();
+    sleep(Duration::from_secs(1));
+    for line in ["PUBLISH other unwanted", "PUBLISH news during", "RPUSH jobs job"] {
+        execute(&mut publisher, line);
+    }
+    assert_eq!(receive().len(), MESSAGE_BYTES);
+    let elapsed = began.elapsed();
+    assert!(elapsed < one_transfer * 3 / 2, "{elapsed:?}, compared with {one_transfer:?}");
+
+    execute(&mut publisher, "PUBLISH news afterwards");
+    assert_eq!([receive(), receive()], ["during", "afterwards"]);
+    let popped = ["jobs", "job"].map(|word| Value::BulkString(word.into()));
+    assert_eq!(worker.recv_response(), Ok(Value::Array(popped.into())));
+}
+
+#[virtual_time::test]
 fn a_short_command_does_not_wait_behind_a_long_message() {
     let nodes = Nodes::start();
     let replies = Arc::<Link>::default();
