@@ -12,16 +12,12 @@ const COUNTED_PIECES_MAX: usize = 8;
 
 impl ClientSocket {
     /// Takes the next eviction step to free this client's memory, and returns that step.
-    pub(in crate::resp) fn evict(
-        &mut self,
-        clients_bytes_max: usize,
-        now: Instant,
-    ) -> EvictionStep {
+    pub(in crate::resp) fn evict(&mut self, now: Instant) -> EvictionStep {
         let Phase::Active(processor) = &mut self.phase else { return EvictionStep::MustClose };
         match &mut self.eviction {
             None => {
                 let (parser, refused) = processor.abandon_input(&mut self.out.open);
-                let mut eviction = Eviction::new(parser, refused, clients_bytes_max, now);
+                let mut eviction = Eviction::new(parser, refused, now);
                 if self.request.retry.take().is_some() {
                     eviction.add_unanswered(processor.abandon_request());
                 }

@@ -16,12 +16,12 @@ use crate::resp::parse::Parser;
 use crate::resp::pipeline::Unanswered;
 
 /// The reply to a command that was not executed. Clients do not retry after this code.
-const REFUSED: &str = "-OOM not executed: this connection held the most when the node's memory \
-    for clients ran out; reconnect, and send less before reading the replies";
+const REFUSED: &[u8] = b"-OOM not executed: this connection held the most when the node's memory \
+    for clients ran out; reconnect, and send less before reading the replies\r\n";
 
 /// The reply in place of one that was dropped.
-const DROPPED: &str = "-UNKNOWNRESULT the command may have taken effect, but its reply was \
-    dropped when the node's memory for clients ran out; reconnect, and ask for less at a time";
+const DROPPED: &[u8] = b"-UNKNOWNRESULT the command may have taken effect, but its reply was \
+    dropped when the node's memory for clients ran out; reconnect, and ask for less at a time\r\n";
 
 /// This many errors are written at a time.
 const ERRORS_PER_WRITE: usize = 16;
@@ -44,8 +44,6 @@ pub(super) struct Eviction {
     /// Finds the ends of the commands, and keeps none of their arguments.
     parser: Parser,
     has_protocol_error: bool,
-    /// The memory limit for all clients together, which the errors state.
-    clients_bytes_max: usize,
     /// The number of replies that were dropped. Their errors come first.
     dropped: usize,
     /// The number of commands that were not executed.
@@ -60,17 +58,11 @@ pub(super) struct Eviction {
 impl Eviction {
     /// Takes over the processor's `parser`. `refused` is the number of commands that the processor
     /// had parsed but not executed.
-    pub(super) fn new(
-        mut parser: Parser,
-        refused: usize,
-        clients_bytes_max: usize,
-        now: Instant,
-    ) -> Self {
+    pub(super) fn new(mut parser: Parser, refused: usize, now: Instant) -> Self {
         let refused = refused + usize::from(parser.skip_all());
         let mut eviction = Self {
             parser,
             has_protocol_error: false,
-            clients_bytes_max,
             dropped: 0,
             refused,
             are_replies_dropped: false,
@@ -120,12 +112,8 @@ impl Eviction {
             return false;
         }
 
-        let error = format!(
-            "{error}. All clients share {} bytes; for larger values, raise --memory of this node or gateway\r\n",
-            self.clients_bytes_max
-        );
         out.reserve_exact(count * error.len());
-        (0..count).for_each(|_| out.extend_from_slice(error.as_bytes()));
+        (0..count).for_each(|_| out.extend_from_slice(error));
         self.are_replies_dropped = true;
         if self.first_error_at.is_none() || *owed > 0 {
             self.busy_at = now;

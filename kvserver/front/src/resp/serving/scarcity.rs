@@ -113,7 +113,7 @@ impl Driver {
         if socket.is_subscriber() || socket.takes_pushes() || socket.shared_bytes() > 0 {
             return Disposition::Close;
         }
-        let step = socket.evict(memory.bytes_max(), self.now);
+        let step = socket.evict(self.now);
         log::debug!(target: "CLNT", "evicting the client {}: {step:?}", socket.addr);
         // Write nothing before the event loop's next round. Another eviction step may follow in
         // this round, and it can discard only replies of which no byte has been sent.

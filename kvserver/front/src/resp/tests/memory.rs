@@ -136,18 +136,6 @@ fn largest_client_is_evicted_and_the_others_go_on() {
 }
 
 #[virtual_time::test]
-fn the_error_for_a_value_larger_than_the_clients_memory_names_the_limit_and_the_flag() {
-    let port = port_with(2 * MIB);
-    let mut stream = connect(&port);
-    stream.write_all(set('k', 3 * MIB).as_bytes()).unwrap();
-    let mut error = String::new();
-    BufReader::new(&stream).read_line(&mut error).unwrap();
-    for part in ["-OOM not executed", "2097152 bytes", "--memory"] {
-        assert!(error.contains(part), "{error}");
-    }
-}
-
-#[virtual_time::test]
 fn evicted_transaction_executes_nothing() {
     let port = port_with(2 * MIB);
     let mut stream = connect(&port);
