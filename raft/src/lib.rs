@@ -112,7 +112,9 @@ pub use raft::{
 #[doc(hidden)]
 pub use released::{HandOverError, Holdings, ReadBy, Trouble, Vouch};
 #[doc(hidden)]
-pub use replicated::{COMMAND_ADVICE, ONCE_MAGIC, VERIFY_INTERVAL, fork_marker};
+pub use replicated::{
+    COMMAND_ADVICE, ONCE_MAGIC, VERIFY_INTERVAL, applied_max_at_fork, fork_marker,
+};
 pub use replicated::{
     Frozen, Leadership, Replicated, ReplicatedOptions, Room, StateMachine, TakeSnapshotError,
     VerifyError,

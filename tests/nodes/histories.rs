@@ -92,8 +92,11 @@ fn a_restored_snapshot_replaces_a_database_at_the_same_index() {
     node.backup(dir("backup")).unwrap();
 
     restore(dir("backup"), dir("new"), PeerId(2), ADDRESS).unwrap();
-    let foreign = Database(Arc::new(Mutex::new((index, "xyz".to_owned()))));
-    assert_eq!(text(&start(&dir("new"), 2, &foreign).unwrap()), "abc");
+    // The second start finds the old content again, as if a power failure had undone the replacement.
+    for _ in 0..2 {
+        let foreign = Database(Arc::new(Mutex::new((index, "xyz".to_owned()))));
+        assert_eq!(text(&start(&dir("new"), 2, &foreign).unwrap()), "abc");
+    }
 }
 
 #[virtual_time::test]
@@ -107,4 +110,23 @@ fn a_recovered_node_keeps_its_database_and_refuses_one_that_is_ahead() {
     let ahead = Database(Arc::new(Mutex::new((last.index + 1, "abcd".to_owned()))));
     assert!(matches!(start(&dir, 2, &ahead), Err(StartError::Open(_))));
     assert_eq!(text(&start(&dir, 2, &own).unwrap()), "abc");
+}
+
+#[virtual_time::test]
+fn recovering_a_backup_or_an_unused_restored_directory_admits_no_foreign_database() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = |name: &str| root.path().join(name);
+    let node = start(&dir("old"), 1, &Database::default()).unwrap();
+    write(&node, "abc");
+    node.backup(dir("backup")).unwrap();
+    drop(node);
+    let foreign = Database::default();
+    write(&start(&dir("foreign"), 2, &foreign).unwrap(), "xy");
+
+    restore(dir("backup"), dir("restored"), PeerId(3), ADDRESS).unwrap();
+    for name in ["restored", "backup"] {
+        recover(dir(name), PeerId(4), ADDRESS).unwrap();
+        assert!(matches!(start(&dir(name), 4, &foreign), Err(StartError::Open(_))), "{name}");
+        assert_eq!(text(&start(&dir(name), 4, &Database::default()).unwrap()), "abc", "{name}");
+    }
 }

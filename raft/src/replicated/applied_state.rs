@@ -14,7 +14,7 @@ use oarlock_storage::Recovered;
 use oarlock_sync::stages;
 
 use crate::error::{OpenError, ReadError, RestoreError, Stopped, SubmitError};
-use crate::replicated::history::applied_max_at_fork;
+use crate::replicated::history::{applied_max_at_fork, has_fork_marker};
 use crate::replicated::state_machine::{ONCE_MAGIC, StateMachine};
 use crate::rules::ReadNumber;
 use crate::types::{Entry, EntryId, EntryKind, Index, PeerId, Snapshot};
@@ -54,12 +54,14 @@ impl<M: StateMachine> AppliedState<M> {
     pub(crate) fn start(mut machine: M, recovered: &Recovered) -> Result<Self, OpenError> {
         let base = recovered.snapshot.as_ref().map(|it| it.meta.last_included).unwrap_or_default();
         let last = recovered.entries.last().map_or(base, |entry| entry.id);
-        let fork = applied_max_at_fork(recovered);
+        let fork = applied_max_at_fork(&recovered.entries, recovered.hard_state.current_term);
         let kept = kept_index(&machine, last.index, fork)
             .map_err(|source| OpenError::Restore { last_included: last, source })?;
-        // At the first start of a new history, a database at the snapshot's index may have come there by other commands.
-        let needs_snapshot =
-            kept == 0 || kept < base.index || (kept == base.index && fork.is_some());
+        // If the snapshot predates a fork, a database at the snapshot's index may have come there by other commands.
+        // Replacing it only at the first start is not enough, because a power failure can undo that transaction.
+        let needs_snapshot = kept == 0
+            || kept < base.index
+            || (kept == base.index && has_fork_marker(&recovered.entries));
         if let Some(snapshot) = recovered.snapshot.as_ref().filter(|_| needs_snapshot) {
             let last_included = snapshot.meta.last_included;
             restore(&mut machine, snapshot)

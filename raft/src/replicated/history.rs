@@ -10,9 +10,7 @@
 //! is the last entry: a peer that joins later may restart when it has copied and applied the log up
 //! to exactly there. Builds that do not know the marker see an ordinary no-op.
 
-use oarlock_storage::Recovered;
-
-use crate::types::{Entry, EntryId, EntryKind, Index};
+use crate::types::{Entry, EntryId, EntryKind, Index, Term};
 
 /// The start of a fork marker's payload. The index follows, as 8 bytes in little-endian order.
 const FORK_MAGIC: &[u8] = b"OARFORK1";
@@ -26,13 +24,22 @@ pub fn fork_marker(last: EntryId, applied_max: Index) -> Entry {
     Entry { id, tag: EntryKind::NoOp.tag(), data: data.into() }
 }
 
-/// The index in the fork marker, if the log ends with one that is still in force.
-pub(crate) fn applied_max_at_fork(recovered: &Recovered) -> Option<Index> {
-    let last = recovered.entries.last()?;
-    if last.tag != EntryKind::NoOp.tag() || last.id.term != recovered.hard_state.current_term {
+/// The index in the fork marker, if `entries` end with one that is still in force in `current_term`.
+#[doc(hidden)]
+pub fn applied_max_at_fork(entries: &[Entry], current_term: Term) -> Option<Index> {
+    entries.last().filter(|last| last.id.term == current_term).and_then(index_in_marker)
+}
+
+/// Whether `entries` include a fork marker, even one that is no longer in force.
+pub(crate) fn has_fork_marker(entries: &[Entry]) -> bool {
+    entries.iter().any(|entry| index_in_marker(entry).is_some())
+}
+
+fn index_in_marker(entry: &Entry) -> Option<Index> {
+    if entry.tag != EntryKind::NoOp.tag() {
         return None;
     }
-    let index = last.data.strip_prefix(FORK_MAGIC)?;
+    let index = entry.data.strip_prefix(FORK_MAGIC)?;
     Some(Index::from_le_bytes(index.try_into().ok()?))
 }
 
@@ -42,11 +49,8 @@ mod tests {
 
     #[test]
     fn a_fork_marker_is_ignored_once_the_peer_has_seen_a_later_term() {
-        let entries = vec![fork_marker(EntryId::new(9, 3), 5)];
-        let mut recovered = Recovered { entries, ..Recovered::default() };
-        recovered.hard_state.current_term = 3;
-        assert_eq!(applied_max_at_fork(&recovered), Some(5));
-        recovered.hard_state.current_term = 4;
-        assert_eq!(applied_max_at_fork(&recovered), None);
+        let entries = [fork_marker(EntryId::new(9, 3), 5)];
+        assert_eq!(applied_max_at_fork(&entries, 3), Some(5));
+        assert_eq!(applied_max_at_fork(&entries, 4), None);
     }
 }

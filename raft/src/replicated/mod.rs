@@ -17,7 +17,7 @@ mod take_snapshot;
 mod verify;
 
 #[doc(hidden)]
-pub use history::fork_marker;
+pub use history::{applied_max_at_fork, fork_marker};
 pub use leadership::Leadership;
 #[doc(hidden)]
 pub use state_machine::{COMMAND_ADVICE, ONCE_MAGIC};

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use oarlock_raft::{EntryId, Index, NewClusterError, PeerId, fork_marker};
+use oarlock_raft::{EntryId, Index, NewClusterError, PeerId, applied_max_at_fork, fork_marker};
 use oarlock_storage::inspect::{Salvage, create_directory};
 use oarlock_storage::{Identity, StorageError};
 
 use crate::addresses;
-use crate::new_cluster::begin_new_cluster;
+use crate::new_cluster::{BACKUP_NODE_ID, begin_new_cluster};
 
 /// The cluster that [`restore`] or [`recover`] has prepared.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,10 +85,7 @@ pub fn restore(
         return Err(RecoveryError::Damaged { dir: backup.as_ref().to_owned(), given_up });
     }
 
-    // Nothing shows whether an existing database has followed this backup's history. It is accepted only if the
-    // snapshot replaces all of its content.
-    let applied_max = salvage.snapshot.as_ref().map_or(0, |it| it.meta.last_included.index);
-    let (salvage, identity, cluster) = prepare(salvage, id, address, applied_max)?;
+    let (salvage, identity, cluster) = prepare(salvage, id, address)?;
     let Salvage { current_term, snapshot, entries, .. } = &salvage;
     create_directory(dir.as_ref(), identity, *current_term, snapshot.as_ref(), entries, false)?;
     Ok(cluster)
@@ -125,9 +122,7 @@ pub fn recover(
     if let Some(mark) = salvage.divergence_mark()? {
         return Err(RecoveryError::Diverged { mark });
     }
-    // The node's own database has followed this log, so it stays valid unless it is ahead of the salvaged part.
-    let applied_max = salvage.last().index;
-    let (salvage, identity, cluster) = prepare(salvage, id, address, applied_max)?;
+    let (salvage, identity, cluster) = prepare(salvage, id, address)?;
     let repaired = salvage.put_in_place(identity)?;
     Ok(NewCluster { old_dir: Some(repaired.evidence), ..cluster })
 }
@@ -140,13 +135,24 @@ pub fn last_entry(dir: impl AsRef<Path>) -> Result<EntryId, StorageError> {
     Ok(Salvage::read_only(dir.as_ref())?.last())
 }
 
-/// Turns the salvaged data into that of the new node `id` at `address`, which gets the returned identity. At
-/// its first start, that node refuses a database that has applied an entry after `applied_max`.
+/// The highest applied index that a database may have at the first start of a node that is created from `salvage`.
+fn applied_index_max(salvage: &Salvage) -> Index {
+    if salvage.identity.node_id == BACKUP_NODE_ID {
+        // Nothing shows whether an existing database has followed a backup's history. It is accepted only if the
+        // snapshot replaces all of its content.
+        return salvage.snapshot.as_ref().map_or(0, |it| it.meta.last_included.index);
+    }
+
+    // A node's own database has followed its log, so it stays valid unless it is ahead of the salvaged part. But if
+    // the node has not run since an earlier restore or recovery, no database has followed this log yet.
+    applied_max_at_fork(&salvage.entries, salvage.current_term).unwrap_or(salvage.last().index)
+}
+
+/// Turns the salvaged data into that of the new node `id` at `address`, which gets the returned identity.
 fn prepare(
     mut salvage: Salvage,
     id: PeerId,
     address: &str,
-    applied_max: Index,
 ) -> Result<(Salvage, Identity, NewCluster), RecoveryError> {
     if id.0 == 0 {
         return Err(RecoveryError::Member("ids begin at 1".to_owned()));
@@ -155,6 +161,7 @@ fn prepare(
     let first = (id, members.map_err(RecoveryError::Member)?[&id].clone());
 
     let last_entry = salvage.last();
+    let applied_max = applied_index_max(&salvage);
     let former = (salvage.identity, salvage.current_term);
     let (identity, term) =
         begin_new_cluster(former, salvage.snapshot.as_mut(), &mut salvage.entries, first)?;
