@@ -98,6 +98,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let machines = if args.members.is_empty() { &earlier } else { &given };
     let mut settings = Settings::choose(&dir, &earlier, machines, args.no_tls)?;
     if args.no_bootstrap {
+        warn_if_no_bootstrap_is_not_in_effect(&dir, machines, &settings, is_new);
         settings.text = with_no_bootstrap(&settings.text);
     }
 
@@ -249,6 +250,27 @@ impl Settings {
             ));
         }
         Ok(Self { text, has_tls })
+    }
+}
+
+/// Warns if the steps that this run prints would not give the nodes the setting of `--no-bootstrap`. `settings` is the
+/// file's content before the setting is added.
+fn warn_if_no_bootstrap_is_not_in_effect(
+    dir: &Directory,
+    machines: &Machines,
+    settings: &Settings,
+    is_new: bool,
+) {
+    if machines.hosts().is_empty() {
+        remark(
+            "warning: without --members, no settings file is written; give --no-bootstrap to `oarlock serve` instead",
+        );
+    } else if !is_new && !has_no_bootstrap(&settings.text) {
+        remark(format_args!(
+            "warning: --no-bootstrap protects a machine only once you install {} in /etc/oarlock there; the node \
+             reads it at its next start",
+            dir.path_of(SETTINGS).display()
+        ));
     }
 }
 

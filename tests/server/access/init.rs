@@ -117,10 +117,18 @@ fn no_bootstrap_is_written_only_on_request_and_later_runs_keep_it() {
     assert!(!names_the_step(init(&strict, "--members a,b,c,d,e,f")));
     assert!(settings(&strict).contains("\nno-bootstrap = true\n"));
     assert!(settings(&strict).contains("\nexpect = 4\n"));
-    for _ in 0..2 {
-        assert_done(&init(&plain, "--members a,b,c,d,e,f --no-bootstrap"));
+    let warns =
+        |output: &Output| String::from_utf8_lossy(&output.stderr).contains("--no-bootstrap");
+    for is_added in [true, false] {
+        let output = init(&plain, "--members a,b,c,d,e,f --no-bootstrap");
+        assert_done(&output);
+        assert_eq!(warns(&output), is_added);
         assert_eq!(settings(&plain), settings(&strict));
     }
+
+    let output = init(&root.path().join("unlisted"), "--tls-name a --no-bootstrap");
+    assert_done(&output);
+    assert!(warns(&output));
 }
 
 #[test]
