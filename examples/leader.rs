@@ -61,12 +61,21 @@ fn silent_followers(leader: &Node<Counter>) -> Vec<PeerId> {
     peers.filter(|peer| peer.last_contact > SILENCE_MAX).map(|peer| peer.id).collect()
 }
 
-fn main() -> Fallible<()> {
-    let dir = tempfile::tempdir()?;
+/// Finds a free port for each node. All three are held at once, so that they differ.
+fn three_members() -> Fallible<BTreeMap<PeerId, String>> {
     let mut members = BTreeMap::new();
+    let mut listeners = Vec::new();
     for id in [1, 2, 3].map(PeerId) {
-        members.insert(id, TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string());
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        members.insert(id, listener.local_addr()?.to_string());
+        listeners.push(listener);
     }
+    Ok(members)
+}
+
+pub(crate) fn main() -> Fallible<()> {
+    let dir = tempfile::tempdir()?;
+    let members = three_members()?;
     let mut nodes = BTreeMap::new();
     for &id in members.keys() {
         let site = SiteOptions::new(id, members.clone(), dir.path().join(id.to_string()));
@@ -80,12 +89,17 @@ fn main() -> Fallible<()> {
         println!("node {first} leads, and has counted to {count}");
 
         nodes[&first].transfer_leadership(TIMEOUT)?;
-        let (second, count) = reports.recv_timeout(TIMEOUT)?;
-        println!("node {second} has taken over at the count {count}");
+        let (second, inherited) = reports.recv_timeout(TIMEOUT)?;
+        println!("node {second} has taken over at the count {inherited}");
 
         nodes[&first].stop();
         thread::sleep(SILENCE_MAX + Duration::from_secs(1));
-        println!("node {second} does not hear from {:?}", silent_followers(&nodes[&second]));
+        let silent = silent_followers(&nodes[&second]);
+        println!("node {second} does not hear from {silent:?}");
+
+        if inherited != count || silent != [first] {
+            return Err("the new leader has an old count, or has not found the stopped node".into());
+        }
         Ok(())
     };
     thread::scope(|scope| {

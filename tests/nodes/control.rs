@@ -165,3 +165,8 @@ fn the_leader_reports_a_stopped_follower_as_silent_and_a_stopped_leader_does_not
     let status = node.status();
     assert_eq!((status.role, status.leader, status.peers.len()), (RoleName::Follower, None, 0));
 }
+
+#[virtual_time::test]
+fn the_leader_example_transfers_the_leadership_and_finds_the_stopped_node() {
+    super::leader_example::main().unwrap();
+}

@@ -6,6 +6,8 @@ mod edited_lists;
 mod health;
 mod histories;
 mod keys;
+#[path = "../../examples/leader.rs"]
+mod leader_example;
 mod mistakes;
 mod own_transport;
 mod recovery;

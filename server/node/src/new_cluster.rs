@@ -24,15 +24,16 @@ pub const BACKUP_NODE_ID: u64 = 0;
 /// that has data, or that reaches a member with data. It cannot protect the data of a member that is down.
 ///
 /// ```
-/// use oarlock_node::{ReplicatedOptions, permit_bootstrap};
-///
-/// # let temp = tempfile::tempdir()?;
-/// # let dir = temp.path().join("node-1");
-/// if std::env::args().any(|argument| argument == "--bootstrap") {
-///     permit_bootstrap(&dir)?;
+#[doc = include_str!("node/example_setup.txt")]
+/// # let site = SiteOptions::new(PeerId(1), [(PeerId(1), free_address())].into(), dir.join("strict"));
+/// # let operator_asks_for_a_new_cluster = true;
+/// if operator_asks_for_a_new_cluster {
+///     permit_bootstrap(&site.dir)?;
 /// }
 /// let mut options = ReplicatedOptions::default();
 /// options.raft.may_found = false;
+/// let node = Node::start(&site, Once::new(Counter::default()), options)?;
+/// assert_eq!(node.execute(Add(2))?, 2);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub fn permit_bootstrap(dir: impl AsRef<Path>) -> Result<(), StorageError> {

@@ -50,12 +50,29 @@ impl<M: StateMachine> Node<M> {
     ///
     /// ```
     #[doc = include_str!("example_setup.txt")]
+    /// /// The names of the finished jobs. A command adds one.
+    /// #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// struct Finished(std::collections::BTreeSet<String>);
+    /// impl Wire for Finished {}
+    ///
+    /// impl StateMachine for Finished {
+    ///     type Command = String;
+    ///     type Output = ();
+    ///     fn apply(&mut self, _id: EntryId, job: String) { self.0.insert(job); }
+    ///     fn changed_keys(&self, job: &String) -> Option<Vec<Vec<u8>>> { Some(vec![job.as_bytes().to_vec()]) }
+    /// #   fn snapshot(&self) -> Vec<u8> { codec::encode(self).unwrap() }
+    /// #   fn restore(&mut self, bytes: &[u8]) -> Result<(), RestoreError> { Ok(*self = codec::decode(bytes)?) }
+    /// }
+    ///
+    /// # let site = SiteOptions::new(PeerId(1), [(PeerId(1), free_address())].into(), dir.join("jobs"));
+    /// let node = Node::start(&site, Once::new(Finished::default()), ReplicatedOptions::default())?;
     /// let deadline = Instant::now() + Duration::from_secs(30);
     /// let seen = std::thread::scope(|scope| {
-    ///     scope.spawn(|| node.execute(Add(3)));
-    ///     node.wait_for_key("count", |counter| (counter.0 > 0).then_some(counter.0), deadline)
+    ///     // Only the second command wakes the caller.
+    ///     scope.spawn(|| ["build", "deploy"].map(|job| node.execute(job.to_owned())));
+    ///     node.wait_for_key("deploy", |finished| finished.0.contains("deploy").then_some(()), deadline)
     /// })?;
-    /// assert_eq!(seen, Some(3));
+    /// assert!(seen.is_some());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn wait_for_key<R>(
