@@ -50,7 +50,8 @@
 //! while the request waits for another upload to finish, but not while its own pieces are appended.
 //!
 //! An upload continues if its client disconnects, and the request is executed with its last piece. A restart is a new
-//! attempt, which the sender does not make once the write is late.
+//! attempt, which the sender does not make once the write is late. A front end's upload holds the slow-command slot, so
+//! newer writes of Redis clients wait behind it, and it cannot overwrite them. A clerk's short write does not wait.
 //!
 //! # Slow commands
 //!

@@ -42,16 +42,19 @@
 //! | while its keys have no data | one of its keys is written, or its time-out |
 //! | while older blocked clients of this process wait for the same key | they have popped or left, a write adds enough elements for it too, or its time-out |
 //! | while its group has too many unacknowledged pops: 65,536, or about 80 MiB (about 64 MiB for a pop above 64 KiB) | some are acknowledged or expire, or its time-out |
-//! | during `CLIENT PAUSE`, at a node | the pause ends. Its time-out applies only if it has made an attempt and has found no data |
+//! | during a `CLIENT PAUSE` at a node that began after the command passed its checks. Otherwise it waits in `ClientPause`, like any write | the pause ends. Its time-out applies only if it has made an attempt and has found no data |
 //! | for 1.5 s after its node stops being the Sentinel master | that time has passed, or its time-out |
-//! | for 100 ms after a failed attempt, if its client has no other address to try, as at a gateway | a repeated attempt succeeds, even past its time-out, or fails in a way that a repetition cannot safely fix. A failed read of the ACL is repeated too |
+//! | for 100 ms after a failed attempt, if its client has no other address to try, as at a gateway | a repeated attempt succeeds, even past its time-out, or fails in a way that a repetition cannot safely fix |
 //!
 //! `CLIENT UNBLOCK` ends each of these. A command that has slept until its time-out makes one last attempt, which pops
 //! only if the previous attempt has found data.
 //!
+//! If the client has no other address, a read of the ACL (`Users`) that finds no leader is repeated at once while the
+//! client is connected. The command is not blocked yet, so neither its time-out nor `CLIENT UNBLOCK` applies.
+//!
 //! After an orderly close, the connection is closed, which drops the commands behind the blocking one. A command that
-//! has not slept yet still makes its first attempt, and pops if that finds data, even during `CLIENT PAUSE`. An element
-//! that it pops under a lease returns to its key if the reply is not delivered.
+//! has not slept yet still makes its first attempt, and pops if that finds data, even if a `CLIENT PAUSE` has begun
+//! since its checks. An element that it pops under a lease returns to its key if the reply is not delivered.
 //!
 //! ## Waits of earlier commands
 //!

@@ -11,12 +11,13 @@
 //! The threshold is applied twice. This module applies it to the time before the write joins a
 //! batch. The store's request sender applies it to the time since then: it does not send a late
 //! write, but returns it to this module, which checks the connection. So an abandoned write may
-//! wait for up to 2 s here, 2 s between batch and sender, and 1 s in the leader's queue, and still
-//! be executed. Time on the network and in the log comes on top of that.
+//! wait for 2 s before it is parsed, 2 s more before it joins a batch, 2 s between batch and sender, and 1 s in the
+//! leader's queue, and still be executed. Time behind earlier commands, on the network and in the log comes on top.
 //!
 //! Here the time is measured for the connection, not for each write: a connection becomes *late* when none of its
 //! commands is parsed or executed for 2 s. So a long pipeline that makes steady progress is never late, however long
-//! its last write has been in the socket. Time in which the node waits for the client to send input or to read replies
+//! its last write has been in the socket. If its client has left, only a TCP reset stops it, and none comes after a
+//! half-close or with `CLIENT REPLY OFF`. Time in which the node waits for the client to send input or to read replies
 //! does not count. A connection is also late just after a pause of this process, because its input may have arrived at
 //! any time during the pause.
 //!
@@ -52,6 +53,7 @@
 //! | behind an earlier read whose large reply needs a permit | that read has its permit, and has been repeated |
 //! | for its client to read earlier replies, unless these take at most about half as many bytes as their commands, and less than half of the clients' memory | the client reads, or `write_timeout` closes the connection; by default there is no time limit |
 //! | for the event loop, which is serving other connections or has ended this one's time slice | the next round of the event loop |
+//! | while this process is paused, as in a suspended virtual machine | the process resumes; there is no time limit |
 //! | for a drain | 0.5 s have passed, 5 MiB have arrived, the client's close is seen, or memory becomes scarce (except after a process pause or a blocking command) |
 //! | for its event loop to distribute earlier pub/sub messages, if it publishes | the undistributed messages take at most a quarter of their limit. A subscriber that reads too slowly is disconnected, and delays no publisher |
 //!
