@@ -1,19 +1,22 @@
 //! This node as a host of replicas: its placement options, and whether it can accept another replica.
 
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use oarlock_raft::{PeerId, memory};
 use parking_lot::Mutex;
 
+use super::supervisor::directories::group_dir;
+use crate::config::GroupId;
 use crate::remote::new_identity;
 use crate::replicas::desired::ProcessId;
 
-/// After a node has run out of disk space for a new replica, it reports for this long that it cannot accept replicas.
-///
-/// Free space alone would be misleading: deleting the partial copy frees space, and the next copy would fill the disk
-/// again.
+/// After a node has failed to take a new replica, it reports for at most this long that it cannot accept replicas.
 const UNFIT_FOR: Duration = Duration::from_secs(600);
+/// Covers the log segments of an empty replica, which matter if the failed attempt had almost no space.
+const MARGIN_BYTES: u64 = 16 << 20;
 
 /// A node's options for replica placement.
 #[derive(Clone, Debug)]
@@ -33,19 +36,46 @@ impl Default for PlacementOptions {
     }
 }
 
+/// A failed attempt to create or copy a replica on this node.
+#[derive(Clone, Copy)]
+struct Failure {
+    at: Instant,
+    /// The disk space that proved too small: the size of the replica's directory plus the free space at that time.
+    /// `None` if that is unknown or the failure had another cause, so that free space does not end the failure.
+    insufficient_bytes: Option<u64>,
+}
+
+impl Failure {
+    fn is_recent(self) -> bool {
+        self.at.elapsed() < UNFIT_FOR
+    }
+
+    /// Whether another attempt would have clearly more space than the failed one.
+    ///
+    /// Free space alone would be misleading: deleting the partial copy frees space, and the next copy would fill the
+    /// disk again. Requiring twice the space ensures that only a few copies can fail in a row.
+    fn is_resolved(self, free_bytes: impl FnOnce() -> Option<u64>) -> bool {
+        let Some(insufficient_bytes) = self.insufficient_bytes else { return false };
+        let required_bytes = insufficient_bytes.saturating_mul(2).saturating_add(MARGIN_BYTES);
+        free_bytes().is_some_and(|free_bytes| free_bytes >= required_bytes)
+    }
+}
+
 pub(super) struct Host {
     pub(super) options: PlacementOptions,
     pub(super) process: ProcessId,
     /// Whether the node has applied everything that group 1 had committed when the node started.
     is_current: AtomicBool,
-    /// When the node last lacked the disk space for a new replica.
-    lacked_room_at: Mutex<Option<Instant>>,
+    /// The node's directory, which contains the directories of the groups.
+    dir: PathBuf,
+    /// The latest failure since a replica was last started.
+    failure: Mutex<Option<Failure>>,
 }
 
 impl Host {
-    pub(super) fn new(options: PlacementOptions) -> Self {
+    pub(super) fn new(options: PlacementOptions, dir: PathBuf) -> Self {
         let process = new_identity();
-        Self { options, process, is_current: false.into(), lacked_room_at: Mutex::default() }
+        Self { options, process, is_current: false.into(), dir, failure: Mutex::default() }
     }
 
     pub(super) fn is_current(&self) -> bool {
@@ -56,14 +86,62 @@ impl Host {
         self.is_current.store(true, Ordering::Release);
     }
 
-    /// Records whether there was enough disk space for a new replica.
-    pub(super) fn note_room(&self, has_room: bool) {
-        *self.lacked_room_at.lock() = (!has_room).then(Instant::now);
+    /// Records that a new replica has started.
+    pub(super) fn note_start(&self) {
+        *self.failure.lock() = None;
     }
 
-    pub(super) fn has_lacked_room(&self) -> bool {
-        self.lacked_room_at.lock().is_some_and(|time| time.elapsed() < UNFIT_FOR)
+    /// Records that a new replica of `group` could not start.
+    pub(super) fn note_failed_start(&self, group: GroupId, is_out_of_space: bool) {
+        let insufficient_bytes = if is_out_of_space { self.space_for(group) } else { None };
+        *self.failure.lock() = Some(Failure { at: Instant::now(), insufficient_bytes });
     }
+
+    /// Records that the replica of `group`, which is not a voter yet, reports a full disk.
+    ///
+    /// Only the first such report measures the space. A replica takes up to a second to notice that space was freed,
+    /// so a later measurement could record the freed space as insufficient.
+    pub(super) fn note_blocked_copy(&self, group: GroupId) {
+        if let Some(failure) = self.failure.lock().as_mut().filter(|it| it.is_recent()) {
+            failure.at = Instant::now();
+            return;
+        }
+
+        let failure = Failure { at: Instant::now(), insufficient_bytes: self.space_for(group) };
+        *self.failure.lock() = Some(failure);
+        log::warn!(target: "MOVE", "no disk space to finish the copy of {group}");
+    }
+
+    /// Whether another attempt to take a replica would probably fail as the last one did. This makes a system call
+    /// only within [`UNFIT_FOR`] of a shortage of disk space.
+    pub(super) fn has_lacked_room(&self) -> bool {
+        let failure = *self.failure.lock();
+        failure.is_some_and(|it| it.is_recent() && !it.is_resolved(|| free_bytes(&self.dir)))
+    }
+
+    /// The disk space that the replica of `group` occupies or could still take.
+    fn space_for(&self, group: GroupId) -> Option<u64> {
+        // Measure the directory first, so that a file that is deleted meanwhile is counted twice and not missed.
+        let used_bytes = bytes_in(&group_dir(&self.dir, group));
+        Some(free_bytes(&self.dir)?.saturating_add(used_bytes))
+    }
+}
+
+/// The free space of the file system that holds `dir`, if it is known.
+fn free_bytes(dir: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
+    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+/// The total length of the readable files below `dir`.
+fn bytes_in(dir: &Path) -> u64 {
+    let Ok(entries) = fs::read_dir(dir) else { return 0 };
+    let bytes_of = |entry: fs::DirEntry| {
+        let path = entry.path();
+        let metadata = fs::symlink_metadata(&path).ok()?;
+        Some(if metadata.is_dir() { bytes_in(&path) } else { metadata.len() })
+    };
+    entries.flatten().filter_map(bytes_of).sum()
 }
 
 /// Fails, with a message for the operator, if the node `me` has too little memory to host replicas of `groups` groups.
@@ -81,4 +159,28 @@ pub(super) fn check_memory(me: PeerId, groups: usize) -> Result<(), String> {
         limit.bytes >> 20,
         limit.source
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::{Failure, MARGIN_BYTES};
+
+    #[test]
+    fn a_disk_that_is_too_small_stays_unfit_after_the_partial_copy_is_deleted() {
+        for disk_bytes in [0, 1 << 20, 1 << 40] {
+            let failure = Failure { at: Instant::now(), insufficient_bytes: Some(disk_bytes) };
+            assert!(!failure.is_resolved(|| Some(disk_bytes)));
+            assert!(!failure.is_resolved(|| Some(2 * disk_bytes + MARGIN_BYTES - 1)));
+            assert!(!failure.is_resolved(|| None));
+            assert!(failure.is_resolved(|| Some(2 * disk_bytes + MARGIN_BYTES)));
+        }
+    }
+
+    #[test]
+    fn free_space_does_not_resolve_a_failure_with_another_cause() {
+        let failure = Failure { at: Instant::now(), insufficient_bytes: None };
+        assert!(!failure.is_resolved(|| Some(u64::MAX)));
+    }
 }

@@ -3,6 +3,7 @@
 //!
 //! This file has both the polling side and the service that replies. With a single group, no reports are requested.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -73,31 +74,39 @@ fn own_report(groups: &LocalGroups) -> NodeReport {
     let members = groups.members().into_iter();
     let running =
         members.filter(|(_, member)| member.server.replicated().raft().stopped().is_none());
-    let replicas =
-        running.map(|(group, it)| (group, report_of(groups, &view, group, &it))).collect();
+    let mut replicas = BTreeMap::new();
+    let mut is_copy_blocked = false;
+    for (group, member) in running {
+        let (report, has_room) = report_of(&view, group, &member);
+        if !has_room && !report.members.is_voter(member.id) {
+            groups.host.note_blocked_copy(group);
+            is_copy_blocked = true;
+        }
+        replicas.insert(group, report);
+    }
+    let accepts_replicas = !is_copy_blocked && !groups.host.has_lacked_room();
 
     let first = groups.first.replicated().status();
     NodeReport {
         process: groups.host.process,
         zone: groups.host.options.zone.clone(),
-        is_fit: first.has_room && first.trouble.is_none() && !groups.host.has_lacked_room(),
+        is_fit: first.has_room && first.trouble.is_none() && accepts_replicas,
         roster_version: view.controller.desired().version,
         replicas,
     }
 }
 
-fn report_of(groups: &LocalGroups, view: &View, group: GroupId, member: &Member) -> ReplicaReport {
+/// Returns the report on `member`, and whether that replica has disk space for new entries.
+fn report_of(view: &View, group: GroupId, member: &Member) -> (ReplicaReport, bool) {
     let replicated = member.server.replicated();
     let status = replicated.status();
-    if !status.has_room && !status.configuration.is_voter(member.id) {
-        groups.host.note_room(false);
-    }
 
     let state = replicated.raft().pursue_change(&Change::default());
     let lead = (status.term, status.leader);
     let report =
         ReplicaReport::new(member.id, lead, status.configuration, &state, status.trouble.as_ref());
-    ReplicaReport { figures: figures_of(&member.server, view, group), ..report }
+    let figures = figures_of(&member.server, view, group);
+    (ReplicaReport { figures, ..report }, status.has_room)
 }
 
 /// Serves the other nodes' requests for reports, and their back-pressure queries.

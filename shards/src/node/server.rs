@@ -93,7 +93,8 @@ impl ShardedNode {
         let log_hook = extras.log_hook.clone();
         let open = || KvServer::open_with(me, cluster, persister, options.clone(), extras);
         let first = oarlock_sync::log_scope::within(Some(FIRST.0), open)?;
-        let groups = Arc::new(LocalGroups::new(me, Host::new(placement), first, view));
+        let host = Host::new(placement, dir.to_owned());
+        let groups = Arc::new(LocalGroups::new(me, host, first, view));
 
         let (round_sender, next_rounds) = unbounded();
         let router = Router {

@@ -1,5 +1,6 @@
 //! Groups whose replicas are on some of the nodes, and come and go.
 
+mod full_disks;
 mod restarts;
 mod tools;
 

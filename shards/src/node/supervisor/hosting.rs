@@ -1,6 +1,7 @@
 //! Starts, creates and deletes this node's replicas of all groups but the first.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,6 +50,14 @@ enum StartError {
 }
 
 impl StartError {
+    fn is_out_of_space(&self) -> bool {
+        matches!(
+            self,
+            Self::Storage(StorageError::Io { source, .. } | StorageError::NoSpace { source, .. })
+                if source.kind() == ErrorKind::StorageFull
+        )
+    }
+
     /// Whether the next start would fail in the same way.
     fn is_lasting(&self) -> bool {
         match self {
@@ -204,16 +213,16 @@ impl Hosting {
 
         // A failed attempt may leave a directory behind.
         self.dormant.insert(group, id);
-        let server = self.open(group, id, initial, may_found);
-        self.groups.host.note_room(server.is_ok());
-        match server {
+        match self.open(group, id, initial, may_found) {
             Ok(server) => {
+                self.groups.host.note_start();
                 log::info!(target: "MOVE", "the group now runs on this node");
                 self.dormant.remove(&group);
                 self.groups.insert(group, id, server);
                 self.groups.view.wake_watchers();
             }
             Err(error) => {
+                self.groups.host.note_failed_start(group, error.is_out_of_space());
                 log::warn!(target: "MOVE", "cannot start {group}, will try again: {error}");
                 self.failed_at.insert(group, Instant::now());
             }

@@ -122,7 +122,7 @@ impl Node {
         extras.shard_state = Some(GroupShardState::new(FIRST, Arc::clone(&view)));
         let persister = Box::new(MemoryPersister::new());
         let first = KvServer::open_with(me, cluster, persister, options.clone(), extras).unwrap();
-        let host = Host::new(PlacementOptions::default());
+        let host = Host::new(PlacementOptions::default(), dir.clone());
         host.set_current();
         let groups = Arc::new(LocalGroups::new(me, host, first, view));
 
