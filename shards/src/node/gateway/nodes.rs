@@ -26,6 +26,13 @@ use super::messages::{ClusterKey, Report};
 /// probed again, because the node may have been replaced.
 const UNREACHED_AFTER_BEATS: u64 = 30;
 
+/// While no node serves the gateway, a seed address is probed again after only this many rounds. It may be the address
+/// of a load balancer, which already leads to another node.
+///
+/// The number must not be zero. The connection to the node that a probe has found needs time for its first report, and
+/// behind a load balancer, the next probe could find another node and so close that connection.
+const OUTAGE_PROBE_AFTER_BEATS: u64 = 3;
+
 /// After a node has served this gateway for this many consecutive regular heartbeat rounds, all other gateways are
 /// assumed to have connected to it too. The node then knows their subscribers, and may be chosen as the coordinator.
 const SETTLED_AFTER_BEATS: u64 = 15;
@@ -78,7 +85,7 @@ struct Seed {
     /// The node that last replied at this address.
     node: Option<PeerId>,
     /// A temporary connection that finds out which node is at this address. It exists only while that node is unknown,
-    /// or counts as unreachable.
+    /// or has stopped serving the gateway.
     probe: Option<Contact>,
 }
 
@@ -231,8 +238,12 @@ impl Search {
         self.report_of(contact).is_some()
     }
 
-    /// Probes each seed address whose node is unknown, or has not served this gateway for about 3 s.
+    /// Probes each seed address whose node is unknown, or has stopped serving this gateway.
     fn probe_seeds(&mut self, round: Round<'_>, access: &NodeAccess) {
+        let is_served =
+            self.members.values().filter_map(|it| it.contact.as_ref()).any(|it| self.serves(it));
+        let probe_after = if is_served { UNREACHED_AFTER_BEATS } else { OUTAGE_PROBE_AFTER_BEATS };
+
         for seed in &mut self.seeds {
             if let Some(report) = seed.probe.as_ref().and_then(Contact::report)
                 && *self.cluster.get_or_insert(report.cluster) == report.cluster
@@ -243,7 +254,7 @@ impl Search {
             }
 
             let member = seed.node.and_then(|node| self.members.get(&node));
-            let is_settled = member.is_some_and(|it| it.unserved_for < UNREACHED_AFTER_BEATS);
+            let is_settled = member.is_some_and(|it| it.unserved_for < probe_after);
             seed.probe.take_if(|probe| is_settled || probe.is_silent());
             if !is_settled && seed.probe.is_none() {
                 seed.probe = connect(vec![seed.address.clone()], None, access);
