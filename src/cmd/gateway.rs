@@ -60,6 +60,7 @@ impl Args {
     fn config(&self) -> anyhow::Result<GatewayConfig> {
         let mut config = GatewayConfig::new(&self.join, &self.client_addr);
         config.credentials = self.access.credentials()?;
+        config.password_file = self.access.password_file_in_use().map(PathBuf::from);
         config.tls = self.access.tls_files();
         config.client_password =
             self.client_password_file.as_deref().map(read_password).transpose()?;

@@ -1,6 +1,7 @@
 //! [`GatewayConfig`]: the complete configuration of a gateway.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use oarlock_rpc::tcp::{Credentials, TlsFiles};
@@ -19,6 +20,10 @@ pub struct GatewayConfig {
     /// The user and password with which the gateway authenticates to the nodes. Default: none, which means the default
     /// user.
     pub credentials: Option<Credentials>,
+    /// A regular file whose first line replaces the password in `credentials`. The gateway reads it once per second, so
+    /// the password can be rotated without a restart. While the file is unreadable or empty, the gateway keeps its
+    /// current password. Default: none.
+    pub password_file: Option<PathBuf>,
     /// If set, the connections to the nodes use TLS.
     pub tls: Option<TlsFiles>,
     /// The password that Redis clients must give. It is required unless `client_addr` is on loopback.
@@ -49,6 +54,7 @@ impl GatewayConfig {
             join: join.into_iter().map(Into::into).collect(),
             client_addr: client_addr.into(),
             credentials: None,
+            password_file: None,
             tls: None,
             client_password: None,
             name: rustix::system::uname().nodename().to_string_lossy().into_owned(),

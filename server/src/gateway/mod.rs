@@ -1,9 +1,11 @@
 //! [`Gateway`]: runs next to an application, gives it a single plain Redis address, and hides node failures from it.
 
 mod config;
+mod password_file;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use oarlock_kvserver::resp::{RespListener, RespOptions};
 use oarlock_node::{StartError, listen_on_all};
@@ -13,6 +15,7 @@ use oarlock_shards::node::gateway::{GatewayOptions, NodeAccess, RunningGateway};
 use oarlock_sync::threads::Thread;
 
 pub use self::config::GatewayConfig;
+use self::password_file::PasswordFile;
 use crate::error::Error;
 use crate::handle::{Handle, Stage};
 use crate::http;
@@ -21,6 +24,10 @@ use crate::lifecycle::open_files;
 /// The clients' buffers may use the memory limit divided by this number. The rest is left free because requests and
 /// replies are also copied as they pass through the gateway.
 const CLIENTS_FRACTION: u64 = 4;
+
+/// The interval of the checks in [`Parts::run`]. They do not run on the heartbeat thread, because reading a file may
+/// block.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One running gateway. Dropping it is a [`shutdown`](Self::shutdown) whose error is only logged.
 ///
@@ -53,14 +60,15 @@ pub struct Gateway {
 
 /// The components of a gateway, in the order in which they are dropped.
 ///
-/// The client listener (`_port`) must be dropped before `_running`, which owns the connections to the nodes. While the
+/// The client listener (`_port`) must be dropped before `running`, which owns the connections to the nodes. While the
 /// listener closes, it still needs those connections: for each queue element that a client has popped, it tells the
 /// cluster whether the element was delivered (ack) or must be put back (nack).
 struct Parts {
     _http: Option<Accepting>,
     _port: RespListener,
     _following: Watch,
-    _running: RunningGateway,
+    running: RunningGateway,
+    password_file: Option<PasswordFile>,
 }
 
 impl Gateway {
@@ -84,8 +92,7 @@ impl Gateway {
         let (parts, client_addrs) = Parts::start(config)?;
         let stopped = handle.clone();
         let thread = Thread::needed("gateway").spawn(move || {
-            _ = stopped.stop_requests().recv();
-            drop(parts);
+            parts.run(&stopped);
             log::info!("stopped");
         });
         Ok(Self { handle, client_addrs, thread: Some(thread.map_err(StartError::Thread)?) })
@@ -137,6 +144,7 @@ impl Parts {
             join,
             client_addr,
             credentials,
+            password_file,
             tls,
             client_password,
             name,
@@ -147,7 +155,9 @@ impl Parts {
         let tls =
             tls.map(TlsClient::load).transpose().map_err(|it| Error::Config(it.to_string()))?;
         access.tls = tls.map(|tls| Arc::new(tls) as _);
-        access.credentials = credentials;
+        let mut password_file =
+            password_file.and_then(|path| PasswordFile::new(path, credentials.clone()));
+        access.credentials = password_file.as_mut().and_then(PasswordFile::reload).or(credentials);
 
         let listener = listen_on_all(&client_addr, None)?;
         let addrs =
@@ -175,7 +185,18 @@ impl Parts {
         let http = http_addr.map(|address| http::gateway::open(&address, &running)).transpose()?;
         let port =
             RespListener::start(listener, Arc::clone(running.front()), None).map_err(no_threads)?;
-        Ok((Self { _http: http, _port: port, _following: following, _running: running }, addrs))
+        let parts =
+            Self { _http: http, _port: port, _following: following, running, password_file };
+        Ok((parts, addrs))
+    }
+
+    /// Passes changes of the password on until `handle` is asked to stop, and then stops the gateway.
+    fn run(mut self, handle: &Handle) {
+        while handle.stop_requests().recv_timeout(CHECK_INTERVAL).is_err() {
+            if let Some(credentials) = self.password_file.as_mut().and_then(PasswordFile::reload) {
+                self.running.set_credentials(credentials);
+            }
+        }
     }
 }
 

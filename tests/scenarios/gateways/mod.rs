@@ -6,6 +6,7 @@ mod failures;
 mod fencing;
 mod limits;
 mod operating;
+mod passwords;
 mod permission_changes;
 mod permissions;
 mod retries;

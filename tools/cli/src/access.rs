@@ -7,13 +7,14 @@ mod any_node;
 mod connector;
 mod credentials;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::FalseyValueParser;
 use oarlock_rpc::tcp::{Credentials, TlsFiles};
 
 pub use self::any_node::AnyNode;
 pub use self::connector::Connector;
+use self::credentials::chosen_file;
 pub use self::credentials::{USER_VARIABLE, credentials};
 
 /// The variable for every tool's `--addr`: one address, or several with commas between them.
@@ -56,10 +57,18 @@ impl Access {
 
     /// The user and the password. Call it once, since the password's file may be a pipe.
     pub fn credentials(&self) -> anyhow::Result<Option<Credentials>> {
-        let file = self.password_file.as_deref();
+        credentials(self.user.as_deref(), self.own_password_file(), self.password_file.as_deref())
+    }
+
+    /// The file from which [`credentials`](Self::credentials) takes the password, if it takes it from a file.
+    pub fn password_file_in_use(&self) -> Option<&Path> {
+        chosen_file(self.own_password_file(), self.password_file.as_deref())
+    }
+
+    /// The password file, unless it was inherited from the environment.
+    fn own_password_file(&self) -> Option<&Path> {
         let inherited = std::env::var_os(PASSWORD_FILE_VARIABLE);
-        let own_file = file.filter(|file| inherited.as_deref() != Some(file.as_os_str()));
-        credentials(self.user.as_deref(), own_file, file)
+        self.password_file.as_deref().filter(|file| inherited.as_deref() != Some(file.as_os_str()))
     }
 
     /// Like [`connector`](Self::connector), for a tool that needs no authentication.

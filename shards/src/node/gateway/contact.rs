@@ -42,6 +42,7 @@ pub(super) struct Contact {
     /// The node's addresses, in the order in which they are tried.
     pub(super) addresses: Vec<String>,
     pub(super) end: Arc<TcpEnd>,
+    credentials: Option<Credentials>,
     state: Arc<Mutex<State>>,
 }
 
@@ -67,7 +68,13 @@ impl Contact {
         options.credentials.clone_from(&access.credentials);
         options.tls.clone_from(&access.tls);
         let options = wanted.into_iter().fold(options, EndOptions::insist_on);
-        Ok(Self { addresses, end: Arc::new(TcpEnd::connect(options)?), state: Arc::default() })
+        let end = Arc::new(TcpEnd::connect(options)?);
+        Ok(Self { addresses, end, credentials: access.credentials.clone(), state: Arc::default() })
+    }
+
+    /// Whether the gateway's credentials have changed since this connection was created.
+    pub(super) fn is_outdated(&self, access: &NodeAccess) -> bool {
+        self.credentials != access.credentials
     }
 
     pub(super) fn serving_state(&self) -> ServingState {

@@ -8,6 +8,10 @@
 //! If the transport finds a node [silent](TcpEnd::check_silence), the gateway closes its connection. That fails all
 //! outstanding calls to the node, so their callers retry elsewhere. If the node was only paused, it finds the
 //! connection closed when it resumes.
+//!
+//! A node checks a connection's password at every call, so a connection stops working when its password is removed from
+//! the user. When the gateway gets a new password, it therefore opens a new connection to each node. It closes the old
+//! one only after the node has accepted the new password, which may not have been added to the user yet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +20,7 @@ use oarlock_kvserver::MemberStatus;
 use oarlock_kvserver::heartbeat::Heartbeat;
 use oarlock_raft::PeerId;
 use oarlock_rpc::End;
-use oarlock_rpc::tcp::{Identity, TcpEnd};
+use oarlock_rpc::tcp::{Credentials, Identity, TcpEnd};
 use parking_lot::{Mutex, RwLock};
 
 use super::contact::{Contact, NodeAccess, ServingState};
@@ -64,7 +68,7 @@ pub(super) struct Round<'a> {
 }
 
 pub(super) struct Nodes {
-    access: NodeAccess,
+    access: Mutex<NodeAccess>,
     /// Only the heartbeat's thread takes this lock.
     search: Mutex<Search>,
     /// Which nodes serve the gateway, as found by the last heartbeat round. Other threads read this. No `TcpEnd` may be
@@ -93,6 +97,8 @@ struct Seed {
 struct Member {
     announced: Option<String>,
     contact: Option<Contact>,
+    /// A connection with the current credentials, while `contact` still works with earlier ones.
+    successor: Option<Contact>,
     /// The number of regular heartbeat rounds since the node last served this gateway.
     unserved_for: u64,
     /// The number of consecutive regular heartbeat rounds in which the node has served this gateway.
@@ -131,10 +137,15 @@ impl Nodes {
         };
         let outage = Some(Outage::Unreached(addresses.join(", ")));
         Self {
-            access,
+            access: Mutex::new(access),
             search: Mutex::new(search),
             serving: RwLock::new(Serving { outage, ..Serving::default() }),
         }
+    }
+
+    /// Replaces the credentials. The following heartbeat rounds replace the connections.
+    pub(super) fn set_credentials(&self, credentials: Credentials) {
+        self.access.lock().credentials = Some(credentials);
     }
 
     /// The connection to `node`, if that node serves the gateway. The caller must not hold a lock when it drops the
@@ -185,14 +196,19 @@ impl Nodes {
     /// Runs one heartbeat round: opens missing connections, closes unresponsive ones, sends the heartbeats that are
     /// due, and publishes which nodes serve the gateway.
     pub(super) fn run_round(&self, round: Round<'_>) -> Findings {
+        let access = self.access.lock().clone();
         let mut search = self.search.lock();
-        search.probe_seeds(round, &self.access);
+        search.probe_seeds(round, &access);
         search.follow_members();
 
         let mut findings = Findings::default();
         let members: Vec<_> = search.members.keys().copied().collect();
         for node in members {
-            search.poll_member(node, round, &self.access, &mut findings);
+            search.poll_member(node, round, &access, &mut findings);
+            // See `poll_member` for why no heartbeat may be sent after a `CLIENT KILL`.
+            if !findings.is_killed {
+                search.renew_login(node, round, &access);
+            }
         }
         self.publish(&search);
         findings
@@ -255,7 +271,8 @@ impl Search {
 
             let member = seed.node.and_then(|node| self.members.get(&node));
             let is_settled = member.is_some_and(|it| it.unserved_for < probe_after);
-            seed.probe.take_if(|probe| is_settled || probe.is_silent());
+            seed.probe
+                .take_if(|probe| is_settled || probe.is_silent() || probe.is_outdated(access));
             if !is_settled && seed.probe.is_none() {
                 seed.probe = connect(vec![seed.address.clone()], None, access);
             }
@@ -302,7 +319,8 @@ impl Search {
         if is_silent {
             log::warn!(target: "NETW", "node {node} has not answered for a second; this gateway continues without it");
         }
-        member.contact.take_if(|it| is_silent || (report.is_none() && it.addresses != addresses));
+        let has_changed = |it: &Contact| it.addresses != addresses || it.is_outdated(access);
+        member.contact.take_if(|it| is_silent || (report.is_none() && has_changed(it)));
         if member.contact.is_none() && !addresses.is_empty() {
             let wanted = Identity { cluster_id: cluster.id, node_id: node.0 };
             member.contact = connect(addresses, Some(wanted), access);
@@ -327,6 +345,33 @@ impl Search {
             contact.ask(round.args, round.heartbeat);
         }
         findings.reports.extend(report);
+    }
+
+    /// If the connection to `node` has outdated credentials, opens its successor, and switches to that once the node
+    /// serves it. Calls that are outstanding on the old connection then fail, and their callers retry them.
+    fn renew_login(&mut self, node: PeerId, round: Round<'_>, access: &NodeAccess) {
+        let Some(cluster) = self.cluster else { return };
+        let member = self.members.get_mut(&node).expect("the caller has taken the node from these");
+        let Some(contact) = member.contact.as_mut().filter(|it| it.is_outdated(access)) else {
+            member.successor = None;
+            return;
+        };
+
+        member.successor.take_if(|it| it.is_silent() || it.is_outdated(access));
+        if let Some(successor) = member.successor.take_if(|it| it.report().is_some()) {
+            log::info!(target: "NETW", "node {node} has accepted this gateway's new password");
+            *contact = successor;
+            return;
+        }
+
+        if member.successor.is_none() {
+            let wanted = Identity { cluster_id: cluster.id, node_id: node.0 };
+            member.successor = connect(contact.addresses.clone(), Some(wanted), access);
+        }
+        let Some(successor) = &member.successor else { return };
+        if round.is_regular || !successor.has_been_asked() {
+            successor.ask(round.args, round.heartbeat);
+        }
     }
 
     /// Explains why no node serves this gateway.

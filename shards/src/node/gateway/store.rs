@@ -140,6 +140,11 @@ impl RunningGateway {
         &self.front
     }
 
+    /// Changes the credentials for the nodes. A working connection stays in use until its node has accepted them.
+    pub fn set_credentials(&self, credentials: Credentials) {
+        self.poller.nodes.set_credentials(credentials);
+    }
+
     /// Returns a function that reports the current state of the gateway's connections to its cluster.
     pub fn watcher(&self) -> impl Fn() -> GatewayFigures + Send + Sync + use<> {
         let nodes = Arc::clone(&self.poller.nodes);

@@ -22,14 +22,25 @@ pub fn credentials(
     own_file: Option<&Path>,
     node_file: Option<&Path>,
 ) -> anyhow::Result<Option<Credentials>> {
-    let given = std::env::var_os(PASSWORD_VARIABLE).filter(|password| !password.is_empty());
-    let password = match own_file.or(node_file.filter(|_| given.is_none())) {
+    let password = match chosen_file(own_file, node_file) {
         Some(file) => Some(read_password(file)?.into_bytes()),
-        None => given.map(OsString::into_vec),
+        None => password_in_environment().map(OsString::into_vec),
     };
 
     let user = user.filter(|user| !user.is_empty());
     let is_given = user.is_some() || password.is_some();
     let user = user.unwrap_or(Credentials::DEFAULT_USER);
     Ok(is_given.then(|| Credentials::new(user, password.unwrap_or_default())))
+}
+
+/// The file from which [`credentials`] takes the password, if it takes it from a file.
+pub(super) fn chosen_file<'a>(
+    own_file: Option<&'a Path>,
+    node_file: Option<&'a Path>,
+) -> Option<&'a Path> {
+    own_file.or(node_file.filter(|_| password_in_environment().is_none()))
+}
+
+fn password_in_environment() -> Option<OsString> {
+    std::env::var_os(PASSWORD_VARIABLE).filter(|password| !password.is_empty())
 }

@@ -1,0 +1,71 @@
+//! The password of a gateway's user can be rotated without a restart.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use super::application::Application;
+use super::as_app;
+use crate::health::watched::{get, wait_until_ready};
+use crate::support::commands::{execute, query};
+use crate::support::gateway::Gateway;
+use crate::support::processes::{Nodes, wait_for};
+
+const RULES: &str = "~* &* +@all -@admin";
+
+/// Long enough for a gateway to read its password file, and to connect to the nodes again.
+const RELOAD_TIME: Duration = Duration::from_secs(3);
+
+/// Overwrites the password file that [`as_app`] has created.
+fn write_password(nodes: &Nodes, text: &str) {
+    std::fs::write(nodes.path().join("app.password"), text).unwrap();
+}
+
+#[virtual_time::test]
+fn clients_do_not_notice_a_password_rotation_even_if_the_file_changes_first() {
+    let nodes = Nodes::start();
+    let mut admin = nodes.redis(nodes.leader());
+    let gateway = Gateway::to(&nodes, &as_app(&nodes, &mut admin, RULES));
+
+    Application::during(&gateway, |application| {
+        // Neither an empty file nor a password that is not valid yet may close a working connection.
+        for text in ["", "new-password\n"] {
+            write_password(&nodes, text);
+            sleep(RELOAD_TIME);
+            application.wait_for_progress();
+        }
+
+        execute(&mut admin, "ACL SETUSER app >new-password");
+        for id in 1..=3 {
+            let line = format!("node {id} has accepted this gateway's new password");
+            gateway.process.log().wait_for(&line);
+        }
+        execute(&mut admin, "ACL SETUSER app <app-password");
+        sleep(RELOAD_TIME);
+    });
+}
+
+#[virtual_time::test]
+fn a_gateway_with_a_wrong_password_is_not_ready_until_its_file_is_corrected() {
+    let nodes = Nodes::start();
+    let mut admin = nodes.redis(nodes.leader());
+    let flags = as_app(&nodes, &mut admin, RULES);
+    write_password(&nodes, "mistyped\n");
+    let gateway = Gateway::to(&nodes, &flags);
+    let wait_until_refused = || {
+        wait_for("the nodes refuse the gateway", || {
+            let page = get(gateway.http_port, "/readyz");
+            (page.code == 503 && page.body.contains("password")).then_some(())
+        });
+    };
+
+    wait_until_refused();
+    write_password(&nodes, "app-password\n");
+    wait_until_ready(gateway.http_port);
+    assert_eq!(query(&mut gateway.redis(), "INCR count"), Ok(1));
+
+    execute(&mut admin, "ACL SETUSER app resetpass >new-password");
+    wait_until_refused();
+    write_password(&nodes, "new-password\n");
+    wait_until_ready(gateway.http_port);
+    assert_eq!(query(&mut gateway.redis(), "INCR count"), Ok(2));
+}
