@@ -53,6 +53,12 @@ pub enum Error {
     /// Start the node again unchanged: it then sets its files aside, and joins as a new node.
     #[error("this node must rejoin the cluster as a new node; start it again")]
     MustRejoin,
+    /// The cluster of a [`Gateway`](crate::Gateway) is unreachable, and another cluster answers at most of its `join`
+    /// addresses, as after a restore. Start the gateway again to serve that cluster.
+    #[error(
+        "another cluster now answers at the --join addresses, as after a restore; start the gateway again to serve it"
+    )]
+    ClusterReplaced,
 }
 
 impl Error {

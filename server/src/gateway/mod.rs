@@ -13,6 +13,7 @@ use oarlock_raft::memory::{self, Watch};
 use oarlock_rpc::tcp::{Accepting, TlsClient};
 use oarlock_shards::node::gateway::{GatewayOptions, NodeAccess, RunningGateway};
 use oarlock_sync::threads::Thread;
+use parking_lot::Mutex;
 
 pub use self::config::GatewayConfig;
 use self::password_file::PasswordFile;
@@ -56,6 +57,8 @@ pub struct Gateway {
     handle: Handle,
     client_addrs: Vec<SocketAddr>,
     thread: Option<Thread>,
+    /// Why the gateway has stopped by itself. Its thread sets this before it exits.
+    failure: Arc<Mutex<Option<Error>>>,
 }
 
 /// The components of a gateway, in the order in which they are dropped.
@@ -91,11 +94,19 @@ impl Gateway {
         handle.enter(Stage::Starting);
         let (parts, client_addrs) = Parts::start(config)?;
         let stopped = handle.clone();
+        let failure = Arc::new(Mutex::new(None));
+        let reported = Arc::clone(&failure);
         let thread = Thread::needed("gateway").spawn(move || {
-            parts.run(&stopped);
+            let result = parts.run(&stopped);
+            *reported.lock() = result.err();
             log::info!("stopped");
         });
-        Ok(Self { handle, client_addrs, thread: Some(thread.map_err(StartError::Thread)?) })
+        Ok(Self {
+            handle,
+            client_addrs,
+            thread: Some(thread.map_err(StartError::Thread)?),
+            failure,
+        })
     }
 
     /// The bound addresses for Redis clients. A host name may resolve to several.
@@ -108,7 +119,8 @@ impl Gateway {
         self.handle.clone()
     }
 
-    /// Waits until the gateway has stopped. Returns `Ok` if it was stopped through a [`Handle`].
+    /// Waits until the gateway has stopped. Returns `Ok` if it was stopped through a [`Handle`], and
+    /// [`Error::ClusterReplaced`] if it has stopped by itself after a restore.
     pub fn wait(mut self) -> Result<(), Error> {
         self.join()
     }
@@ -125,7 +137,8 @@ impl Gateway {
         let Some(thread) = self.thread.take() else { return Ok(()) };
         // A panic is reported through the supervisor, below.
         drop(thread.finish());
-        self.handle.thread_supervisor().lost().map_or(Ok(()), |lost| Err(Error::ThreadLost(lost)))
+        let lost = self.handle.thread_supervisor().lost().map(Error::ThreadLost);
+        lost.or(self.failure.lock().take()).map_or(Ok(()), Err)
     }
 }
 
@@ -190,13 +203,18 @@ impl Parts {
         Ok((parts, addrs))
     }
 
-    /// Passes changes of the password on until `handle` is asked to stop, and then stops the gateway.
-    fn run(mut self, handle: &Handle) {
+    /// Passes changes of the password on until `handle` is asked to stop or the cluster is replaced, and then stops the
+    /// gateway.
+    fn run(mut self, handle: &Handle) -> Result<(), Error> {
         while handle.stop_requests().recv_timeout(CHECK_INTERVAL).is_err() {
+            if self.running.is_cluster_replaced() {
+                return Err(Error::ClusterReplaced);
+            }
             if let Some(credentials) = self.password_file.as_mut().and_then(PasswordFile::reload) {
                 self.running.set_credentials(credentials);
             }
         }
+        Ok(())
     }
 }
 

@@ -258,3 +258,28 @@ fn a_gateway_that_the_nodes_have_forgotten_counts_its_own_subscribers() {
         assert_eq!(count.unwrap(), expected);
     }
 }
+
+#[virtual_time::test]
+fn a_gateway_exits_only_if_another_cluster_answers_at_most_of_its_addresses() {
+    let mut nodes = Nodes::start();
+    let mut gateway = Gateway::to(&nodes, "");
+    let mostly_down = [nodes.client_addr(1), free_addr().to_string(), free_addr().to_string()];
+    let mut undecided = Gateway::start(&mostly_down, "--wait 30s");
+    execute(&mut gateway.redis(), "SET a 1");
+    execute(&mut undecided.redis(), "SET b 1");
+
+    (1..=3).for_each(|id| nodes.kill(id));
+    thread::sleep(Duration::from_secs(6));
+    assert_eq!(gateway.process.ended(), None, "an outage is no reason to exit");
+
+    for id in 1..=3 {
+        std::fs::remove_dir_all(nodes.dir_of(id)).unwrap();
+        nodes.start_node(id);
+    }
+    assert_eq!(wait_for("the gateway exits", || gateway.process.ended()).code(), Some(1));
+    gateway.process.log().wait_for("another cluster now answers");
+
+    thread::sleep(Duration::from_secs(6));
+    assert_eq!(undecided.process.ended(), None);
+    assert_eq!(get(undecided.http_port, "/readyz").code, 503);
+}

@@ -115,6 +115,7 @@ struct Serving {
     leader: Option<PeerId>,
     outage: Option<Outage>,
     unreached: Vec<u64>,
+    is_cluster_replaced: bool,
 }
 
 /// The results of one heartbeat round.
@@ -193,6 +194,11 @@ impl Nodes {
         self.serving.read().unreached.clone()
     }
 
+    /// See [`Search::is_cluster_replaced`].
+    pub(super) fn is_cluster_replaced(&self) -> bool {
+        self.serving.read().is_cluster_replaced
+    }
+
     /// Runs one heartbeat round: opens missing connections, closes unresponsive ones, sends the heartbeats that are
     /// due, and publishes which nodes serve the gateway.
     pub(super) fn run_round(&self, round: Round<'_>) -> Findings {
@@ -238,6 +244,7 @@ impl Nodes {
             leader,
             outage: ends.is_empty().then(|| search.outage()),
             unreached: unreached.map(|(node, _)| node.0).collect(),
+            is_cluster_replaced: search.is_cluster_replaced(),
             ends,
         };
         let former = std::mem::replace(&mut *self.serving.write(), serving);
@@ -372,6 +379,18 @@ impl Search {
         if round.is_regular || !successor.has_been_asked() {
             successor.ask(round.args, round.heartbeat);
         }
+    }
+
+    /// Whether another cluster has taken the place of the gateway's own, as after a restore: all members are
+    /// unreachable, and most seed addresses lead to another cluster.
+    ///
+    /// A restarted gateway serves the cluster that replies first. So a single stray node, such as one that was wiped
+    /// and has bootstrapped an empty cluster, must not cause a restart while the other nodes are merely down.
+    fn is_cluster_replaced(&self) -> bool {
+        let reports = self.seeds.iter().filter_map(|seed| seed.probe.as_ref()?.report());
+        let foreign = reports.filter(|it| self.cluster.is_some_and(|own| own != it.cluster));
+        2 * foreign.count() > self.seeds.len()
+            && self.members.values().all(|it| it.unserved_for >= UNREACHED_AFTER_BEATS)
     }
 
     /// Explains why no node serves this gateway.

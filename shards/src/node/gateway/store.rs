@@ -145,6 +145,12 @@ impl RunningGateway {
         self.poller.nodes.set_credentials(credentials);
     }
 
+    /// Whether the gateway's cluster is gone, and another one answers at its addresses. The gateway cannot serve that
+    /// one, because its sessions, change feed positions and settings belong to the first.
+    pub fn is_cluster_replaced(&self) -> bool {
+        self.poller.nodes.is_cluster_replaced()
+    }
+
     /// Returns a function that reports the current state of the gateway's connections to its cluster.
     pub fn watcher(&self) -> impl Fn() -> GatewayFigures + Send + Sync + use<> {
         let nodes = Arc::clone(&self.poller.nodes);
