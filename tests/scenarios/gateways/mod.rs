@@ -5,6 +5,7 @@ mod balancer;
 mod failures;
 mod fencing;
 mod limits;
+mod multi_key;
 mod operating;
 mod passwords;
 mod permission_changes;

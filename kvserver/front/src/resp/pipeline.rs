@@ -11,11 +11,12 @@
 //! did not fit.
 
 pub(super) mod positions;
+pub(super) mod split;
 pub(super) mod transactions;
 
 use std::borrow::Cow;
 use std::time::Duration;
-use std::{mem, slice};
+use std::{iter, mem, slice};
 
 use oarlock_keyspace::commands::{CommandError, CommandId, Planned};
 use oarlock_keyspace::reply::Writer;
@@ -29,6 +30,7 @@ use super::server_state::Stats;
 use super::{Destination, Store};
 use crate::mistake::NodeMistake;
 use positions::Positions;
+use split::{SplitCommand, SplitCommands};
 use transactions::{Joined, Transactions, refusal_of};
 
 /// The operations of one client. The common case of a single operation needs no allocation.
@@ -112,6 +114,7 @@ pub(super) struct Pipeline {
     ops: Ops,
     commands: Commands,
     transactions: Transactions,
+    splits: SplitCommands,
     bytes: usize,
     answer_bytes_max: usize,
     writes: bool,
@@ -126,6 +129,8 @@ struct AwaitedCommand {
     id: CommandId,
     /// Whether the client has turned the reply off.
     is_muted: bool,
+    /// Whether this is one part of a [`SplitCommand`].
+    is_part: bool,
     /// See [`write_answer`].
     receivers: u32,
 }
@@ -200,11 +205,29 @@ impl Pipeline {
         self.push_op(id, planned.op, is_muted);
     }
 
+    /// Like [`push`](Self::push), for a command that is executed as these `parts`.
+    pub(super) fn push_split(
+        &mut self,
+        id: CommandId,
+        planned: Planned,
+        bytes: usize,
+        is_muted: bool,
+        (split, parts): (SplitCommand, Vec<Op>),
+    ) {
+        self.bytes += bytes + parts.len() * size_of::<Op>();
+        self.answer_bytes_max = self.answer_bytes_max.saturating_add(planned.answer_bytes_max);
+        self.writes |= !planned.op.is_read();
+        let part = AwaitedCommand { id, is_muted, is_part: true, receivers: 0 };
+        self.commands.extend(iter::repeat_n(part, parts.len()));
+        self.ops.extend(parts);
+        self.splits.push(split);
+    }
+
     /// Adds a command whose size is counted with that of its transaction.
     pub(super) fn push_op(&mut self, id: CommandId, op: Op, is_muted: bool) {
         self.writes |= !op.is_read();
         self.ops.push(op);
-        self.commands.push(AwaitedCommand { id, is_muted, receivers: 0 });
+        self.commands.push(AwaitedCommand { id, is_muted, is_part: false, receivers: 0 });
     }
 
     /// Records that the last command is a publish whose message has this many `receivers`.
@@ -221,7 +244,7 @@ impl Pipeline {
 
     /// The number of commands that await a reply.
     pub(super) fn len(&self) -> usize {
-        self.transactions.replies_for(self.commands.len())
+        self.transactions.replies_for(self.commands.len()) - self.splits.extra_parts()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -230,7 +253,7 @@ impl Pipeline {
 
     /// Empties the pipeline. Returns the request for its commands, and the state that awaits the answers.
     pub(super) fn take_request(&mut self) -> Option<(StoreRequest, SentPipeline)> {
-        let Self { ops, commands, transactions, writes, bytes, answer_bytes_max, caller } =
+        let Self { ops, commands, transactions, splits, writes, bytes, answer_bytes_max, caller } =
             mem::take(self);
         if ops.is_empty() {
             return None;
@@ -246,7 +269,8 @@ impl Pipeline {
             flags: ClientFlags::default(),
         };
         let sharing = again.sharing;
-        let sent = SentPipeline { commands, transactions, again, early: Vec::new(), sharing };
+        let sent =
+            SentPipeline { commands, transactions, splits, again, early: Vec::new(), sharing };
         Some((sent.request_for(ops), sent))
     }
 }
@@ -257,6 +281,7 @@ pub(super) struct SentPipeline {
     /// The commands that the client has no reply for.
     commands: Commands,
     transactions: Transactions,
+    splits: SplitCommands,
     /// The first request, with a copy of the operations of `commands`, because the store may postpone any of them.
     again: StoreRequest,
     /// For each command, the result that it got in an earlier request. Empty if there is no such
@@ -281,8 +306,11 @@ pub(super) struct Unanswered {
 impl SentPipeline {
     /// The commands that have no reply, after [`answer`](Self::answer) has returned a request.
     pub(super) fn unanswered(&self) -> Unanswered {
-        let is_any_executed = self.early.iter().flatten().any(|answer| !answer.is_postponed());
-        Unanswered { commands: self.transactions.replies_for(self.commands.len()), is_any_executed }
+        let is_any_executed = self.early.iter().flatten().any(|answer| !answer.is_postponed())
+            || self.splits.may_have_written();
+        let commands =
+            self.transactions.replies_for(self.commands.len()) - self.splits.extra_parts();
+        Unanswered { commands, is_any_executed }
     }
 
     pub(super) fn only_reads(&self) -> bool {
@@ -351,7 +379,11 @@ impl SentPipeline {
             {
                 refused_end = transaction.positions.end;
             }
-            if nth >= refused_end {
+            if command.is_part {
+                if let Some(answer) = self.splits.record(result_of(nth), replier.limits) {
+                    replier.reply(command, Ok(&answer));
+                }
+            } else if nth >= refused_end {
                 replier.reply(command, result_of(nth));
             }
         }

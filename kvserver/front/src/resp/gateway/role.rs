@@ -3,25 +3,28 @@
 //! To its clients, a gateway is one standalone server. It cannot answer commands about the whole cluster itself, so it
 //! forwards them to its *coordinator*: one of the nodes, which executes them as the gateway's user.
 
+use std::slice;
 use std::sync::Arc;
 use std::task::Wake;
 
 use crossbeam_channel::{Receiver, bounded};
 use oarlock_keyspace::commands::{CommandError, CommandResult, Group};
 use oarlock_keyspace::reply::Reply;
-use oarlock_keyspace::{Bytes, Protocol};
+use oarlock_keyspace::{Bytes, Op, Protocol};
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
 use super::permissions::may_subscribe;
 use crate::error::ExecuteError;
-use crate::resp::Store;
+use crate::resp::pipeline::split::{SplitCommand, is_splittable};
+use crate::resp::server_state::account::MemoryAccount;
 use crate::resp::server_state::clients::Client;
 use crate::resp::server_state::role::Role;
 use crate::resp::server_state::saving::Piece;
 use crate::resp::server_state::subscriptions::{Subscriptions, Topic};
 use crate::resp::server_state::users::Login;
 use crate::resp::server_state::{FrontEnd, RespOptions, error_reply};
+use crate::resp::{Destination, Store};
 
 /// The commands that a gateway forwards to its coordinator. Each must be safe to repeat, because the gateway
 /// retries it if the coordinator fails.
@@ -111,6 +114,24 @@ impl<F: Fn(ForwardedCommand, OnForwardedReply) + Send + Sync> Role for GatewayRo
         };
         self.0(ForwardedCommand { words: arguments.to_vec(), protocol }, Box::new(on_reply));
         Some(receiver)
+    }
+
+    /// Splits a multi-key read or delete that the router would refuse with `CROSSSLOT`. A cluster client does that
+    /// itself, but the clients of a gateway take it for a standalone server.
+    fn split(
+        &self,
+        name: &str,
+        op: &Op,
+        store: &dyn Store,
+        memory: &MemoryAccount,
+    ) -> Option<(SplitCommand, Vec<Op>)> {
+        let spans_slots =
+            || store.destination_of(slice::from_ref(op)) == Destination::SeveralGroups;
+        if is_splittable(name) && spans_slots() {
+            SplitCommand::new(name, op, memory.bytes_max())
+        } else {
+            None
+        }
     }
 
     /// Uses exactly the rule by which the nodes filter this gateway's messages. Otherwise a subscriber could stay

@@ -58,7 +58,11 @@ impl PipelineBuilder {
     ) -> Duration {
         self.begin_command(state, offset);
         let channel = pubsub::channel_of(row, &planned.op).cloned();
-        self.commands.push(row.id, planned, bytes, state.mute.take());
+        let is_muted = state.mute.take();
+        match front.role.split(row.name, &planned.op, &*front.store, &front.memory) {
+            Some(split) => self.commands.push_split(row.id, planned, bytes, is_muted, split),
+            None => self.commands.push(row.id, planned, bytes, is_muted),
+        }
         let mut work = COUNTING_WORK_MAX;
         channel.map_or(Duration::ZERO, |it| self.count_receivers(front, row, &it, &mut work))
     }

@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use crossbeam_channel::Receiver;
 use oarlock_keyspace::commands::{CommandResult, Group};
-use oarlock_keyspace::{Bytes, Protocol};
+use oarlock_keyspace::{Bytes, Op, Protocol};
 
+use super::account::MemoryAccount;
 use super::clients::Client;
 use super::saving::Piece;
 use super::subscriptions::Topic;
 use super::users::Login;
+use crate::resp::Store;
+use crate::resp::pipeline::split::SplitCommand;
 
 /// The defaults are those of a node. The other implementation is in `gateway::role`. No method may block.
 pub(in crate::resp) trait Role: Send + Sync {
@@ -32,6 +35,18 @@ pub(in crate::resp) trait Role: Send + Sync {
         _protocol: Protocol,
         _client: &Arc<Client>,
     ) -> Option<Receiver<Piece>> {
+        None
+    }
+
+    /// Splits the command with this name, if it must be executed as several operations. A command in a transaction is
+    /// never split.
+    fn split(
+        &self,
+        _name: &str,
+        _op: &Op,
+        _store: &dyn Store,
+        _memory: &MemoryAccount,
+    ) -> Option<(SplitCommand, Vec<Op>)> {
         None
     }
 

@@ -1,0 +1,265 @@
+//! Splits a multi-key read or delete into one *part* for each hash slot, and merges the parts' replies.
+//!
+//! The parts join the client's pipeline as ordinary commands. The router therefore sends them in parallel, with one
+//! request to each group, and the nodes need not know that they belong together.
+//!
+//! The split cannot be left to the router, because a group may postpone one part while another group executes its own.
+//! Only the pipeline can then resend just the postponed part, in order with the client's other commands. Resending the
+//! whole command would delete some keys twice, and could undo a later write of the same client.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use oarlock_keyspace::commands::CommandError;
+use oarlock_keyspace::reply::Writer;
+use oarlock_keyspace::{Answer, Bytes, Op, OpError, Protocol, SizeLimits, key_slot};
+
+/// The commands that can be split, and how their replies are merged. All their arguments are keys.
+const SPLITTABLE: [(&str, Merge); 5] = [
+    ("mget", Merge::Values),
+    ("exists", Merge::Sum),
+    ("touch", Merge::Sum),
+    ("del", Merge::Sum),
+    ("unlink", Merge::Sum),
+];
+
+#[derive(Clone, Copy, Debug)]
+enum Merge {
+    /// Each reply is an array with one item for each key.
+    Values,
+    /// Each reply is a number.
+    Sum,
+}
+
+/// A command that was split, and the replies that its parts have got so far.
+#[derive(Debug)]
+pub(in crate::resp) struct SplitCommand {
+    merge: Merge,
+    writes: bool,
+    /// For each key of the command, the index of its part.
+    part_of_key: Vec<usize>,
+    part_count: usize,
+    /// The encoded replies to the first parts, and their total size.
+    replies: Vec<Bytes>,
+    reply_bytes: usize,
+    memory_bytes_max: usize,
+}
+
+/// The split commands of a pipeline that have no reply yet, in order.
+#[derive(Debug, Default)]
+pub(super) struct SplitCommands(VecDeque<SplitCommand>);
+
+/// Whether the command with this name can be split.
+pub(in crate::resp) fn is_splittable(name: &str) -> bool {
+    merge_of(name).is_some()
+}
+
+fn merge_of(name: &str) -> Option<Merge> {
+    SPLITTABLE.iter().find(|(it, _)| *it == name).map(|(_, merge)| *merge)
+}
+
+impl SplitCommand {
+    /// Splits `op`, which carries the command `name`, and returns the operations of the parts too. Returns `None` if
+    /// the command cannot be split. `memory_bytes_max` is the memory budget of all clients of this process.
+    pub(in crate::resp) fn new(
+        name: &str,
+        op: &Op,
+        memory_bytes_max: usize,
+    ) -> Option<(Self, Vec<Op>)> {
+        let merge = merge_of(name)?;
+        let &Op::Command { db: 0, protocol, writes, ref words } = op else { return None };
+        let (command, keys) = words.split_first().filter(|(_, keys)| !keys.is_empty())?;
+
+        let mut parts: Vec<Vec<Bytes>> = Vec::new();
+        let mut part_of_slot = BTreeMap::new();
+        let mut part_of_key = Vec::with_capacity(keys.len());
+        for key in keys {
+            let part = *part_of_slot.entry(key_slot(key)).or_insert_with(|| {
+                parts.push(vec![command.clone()]);
+                parts.len() - 1
+            });
+            parts[part].push(key.clone());
+            part_of_key.push(part);
+        }
+
+        let part_count = parts.len();
+        let split = Self {
+            merge,
+            writes,
+            part_of_key,
+            part_count,
+            replies: Vec::new(),
+            reply_bytes: 0,
+            memory_bytes_max,
+        };
+        let ops = parts.into_iter().map(|words| Op::Command { db: 0, protocol, writes, words });
+        Some((split, ops.collect()))
+    }
+
+    /// Records the result of the next part. The parts together are held to the size limits of one reply, because each
+    /// group can check only its own share.
+    fn record(&mut self, result: Result<&Answer, &CommandError>, limits: &SizeLimits) {
+        let reply = match result {
+            Ok(Answer::Reply(reply) | Answer::Taken(reply)) => reply.clone(),
+            Ok(answer) => encode(|writer| writer.answer(answer)),
+            Err(error) => encode(|writer| writer.error(error)),
+        };
+        self.reply_bytes = self.reply_bytes.saturating_add(reply.len());
+        if self.reply_bytes > limits.reply_bytes {
+            let error = CommandError::at_limit(OpError::AnswerTooLarge, limits);
+            self.replies.push(encode(|writer| writer.error(error)));
+        } else if self.reply_bytes > self.memory_bytes_max {
+            let error = "-ERR the reply would exceed this gateway's memory for clients; ask for fewer keys\r\n";
+            self.replies.push(error.into());
+        } else {
+            self.replies.push(reply);
+        }
+    }
+
+    /// The reply to the whole command, once all parts have theirs.
+    fn merged_reply(&self) -> Bytes {
+        self.error_reply().unwrap_or_else(|| {
+            let merged = match self.merge {
+                Merge::Values => self.merged_values(),
+                Merge::Sum => self.sum(),
+            };
+            merged.unwrap_or_else(|| b"-ERR a group has sent a malformed reply\r\n".into())
+        })
+    }
+
+    /// The error of the first part that has failed. Most errors tell the client that nothing was executed, so the
+    /// reply is `UNKNOWNRESULT` instead if another part may have deleted keys.
+    fn error_reply(&self) -> Option<Bytes> {
+        let error = self.replies.iter().find(|it| it.starts_with(b"-"))?;
+        if !self.may_have_written() || is_unknown_result(error) {
+            return Some(error.clone());
+        }
+        let prefix = b"-UNKNOWNRESULT some of the keys may have been deleted, but the command has failed for others: ";
+        Some([&prefix[..], &error[1..]].concat().into())
+    }
+
+    fn may_have_written(&self) -> bool {
+        self.writes && self.replies.iter().any(|it| !it.starts_with(b"-") || is_unknown_result(it))
+    }
+
+    fn sum(&self) -> Option<Bytes> {
+        let sum: i64 = self.replies.iter().map(|it| split_line(it)?.0).sum::<Option<i64>>()?;
+        Some(encode(|writer| writer.integer(sum)))
+    }
+
+    /// Copies the encoded items of the parts' arrays into one array, in the order of the command's keys.
+    fn merged_values(&self) -> Option<Bytes> {
+        let mut unread: Vec<&[u8]> =
+            self.replies.iter().map(|it| Some(split_line(it)?.1)).collect::<Option<_>>()?;
+
+        let mut merged = format!("*{}\r\n", self.part_of_key.len()).into_bytes();
+        merged.reserve(self.reply_bytes);
+        for &part in &self.part_of_key {
+            let items = unread[part];
+            // A null has a negative length in RESP2, and no length in RESP3.
+            let (len, after_line) = split_line(items)?;
+            let body_len =
+                len.and_then(|it| usize::try_from(it).ok()).map_or(0, |it| it + "\r\n".len());
+            let rest = after_line.get(body_len..)?;
+            merged.extend_from_slice(&items[..items.len() - rest.len()]);
+            unread[part] = rest;
+        }
+        Some(merged.into())
+    }
+}
+
+impl SplitCommands {
+    pub(super) fn push(&mut self, command: SplitCommand) {
+        self.0.push_back(command);
+    }
+
+    /// By how much the number of parts without a result exceeds the number of their commands.
+    pub(super) fn extra_parts(&self) -> usize {
+        self.0.iter().map(|it| it.part_count - it.replies.len() - 1).sum()
+    }
+
+    /// Whether a command without a reply may already have deleted keys.
+    pub(super) fn may_have_written(&self) -> bool {
+        self.0.front().is_some_and(SplitCommand::may_have_written)
+    }
+
+    /// Records the result of the next part. If that is the last part of its command, returns the command's answer.
+    pub(super) fn record(
+        &mut self,
+        result: Result<&Answer, &CommandError>,
+        limits: &SizeLimits,
+    ) -> Option<Answer> {
+        let command = self.0.front_mut().expect("every part belongs to a command");
+        command.record(result, limits);
+        if command.replies.len() < command.part_count {
+            return None;
+        }
+        self.0.pop_front().map(|it| Answer::Reply(it.merged_reply()))
+    }
+}
+
+/// Encodes a reply that is the same in both versions of the protocol.
+fn encode(write: impl FnOnce(&mut Writer<'_>)) -> Bytes {
+    let mut out = Vec::new();
+    write(&mut Writer { out: &mut out, protocol: Protocol::Resp2 });
+    out.into()
+}
+
+fn is_unknown_result(reply: &[u8]) -> bool {
+    reply.starts_with(b"-UNKNOWNRESULT ")
+}
+
+/// The number in the first line of an encoded value, if it has one, and the bytes after that line.
+fn split_line(encoded: &[u8]) -> Option<(Option<i64>, &[u8])> {
+    let end = encoded.iter().position(|byte| *byte == b'\r')?;
+    let number = str::from_utf8(encoded.get(1..end)?).ok()?.parse().ok();
+    Some((number, encoded.get(end + "\r\n".len()..)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MEMORY_BYTES: usize = 100;
+
+    /// The reply to the command in `line`, if its parts get these `replies`.
+    fn merge(line: &str, replies: &[&str], limits: &SizeLimits) -> String {
+        let words = line.split(' ').map(Bytes::from).collect();
+        let name = line.split(' ').next().unwrap();
+        let op = Op::Command { db: 0, protocol: Protocol::Resp3, writes: name == "del", words };
+        let (mut command, parts) = SplitCommand::new(name, &op, MEMORY_BYTES).unwrap();
+        assert_eq!(parts.len(), replies.len());
+
+        for reply in replies {
+            command.record(Ok(&Answer::Reply(Bytes::from(*reply))), limits);
+        }
+        String::from_utf8(command.merged_reply().to_vec()).unwrap()
+    }
+
+    #[test]
+    fn values_are_merged_in_the_order_of_the_keys_up_to_the_size_limits_of_one_reply() {
+        let replies = ["*2\r\n$2\r\n\r\n\r\n$0\r\n\r\n", "*1\r\n_\r\n"];
+        let mut limits = SizeLimits::FLOOR;
+        let merged = merge("mget a b {a}2", &replies, &limits);
+        assert_eq!(merged, "*3\r\n$2\r\n\r\n\r\n_\r\n$0\r\n\r\n");
+
+        let long = format!("*1\r\n$60\r\n{}\r\n", "v".repeat(60));
+        assert!(merge("mget a b", &[&long, &long], &limits).contains("gateway's memory"));
+
+        limits.reply_bytes = replies[0].len();
+        assert!(merge("mget a b {a}2", &replies, &limits).starts_with("-ERR "));
+    }
+
+    #[test]
+    fn a_delete_that_has_failed_in_part_never_claims_that_nothing_was_executed() {
+        let (down, unknown) = ("-CLUSTERDOWN no leader\r\n", "-UNKNOWNRESULT no reply\r\n");
+        for (line, replies, code) in [
+            ("del a b", [down, down], "-CLUSTERDOWN "),
+            ("del a b", [":1\r\n", down], "-UNKNOWNRESULT "),
+            ("del a b", [down, unknown], "-UNKNOWNRESULT "),
+            ("exists a b", [":1\r\n", down], "-CLUSTERDOWN "),
+        ] {
+            let reply = merge(line, &replies, &SizeLimits::FLOOR);
+            assert!(reply.starts_with(code), "{line}, {replies:?}: {reply}");
+        }
+    }
+}
