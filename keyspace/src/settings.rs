@@ -616,11 +616,11 @@ impl Settings {
     ///
     /// The gateway presents itself as a standalone master. Its `default` user has the permissions of the ACL user as
     /// which the gateway is logged in to the cluster. A client that logs in with that ACL user's own name needs
-    /// `password`.
+    /// one of `passwords`.
     #[doc(hidden)]
     #[must_use]
-    pub fn at_gateway(mut self, password: Option<PasswordHash>) -> Self {
-        self.users = self.users.as_default_user(password);
+    pub fn at_gateway(mut self, passwords: impl IntoIterator<Item = PasswordHash>) -> Self {
+        self.users = self.users.as_default_user(passwords.into_iter().collect());
         let changes = self.changes;
         self.change(&[(CLUSTER_ENABLED, 1), (MASTER_ROLE, 0)]);
         Self { changes, ..self }

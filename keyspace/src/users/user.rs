@@ -204,13 +204,13 @@ impl Users {
     }
 
     /// Builds the two users that a gateway offers its clients. Both are copies of the first user in `self`, which is
-    /// the gateway's own user. One keeps that user's name and requires `password`. The other is the `default` user, and
-    /// requires no password.
-    pub(crate) fn as_default_user(&self, password: Option<PasswordHash>) -> Self {
+    /// the gateway's own user. One keeps that user's name and requires one of `passwords`. The other is the
+    /// `default` user, and requires no password.
+    pub(crate) fn as_default_user(&self, passwords: Vec<PasswordHash>) -> Self {
         let mut by_name = BTreeMap::new();
         if let Some(user) = self.iter().next() {
             let with = |passwords| Arc::new(User::clone(user).with_passwords(passwords));
-            by_name.insert(user.name.clone(), with(Some(password.into_iter().collect())));
+            by_name.insert(user.name.clone(), with(Some(passwords)));
             by_name.insert(DEFAULT_USER.to_owned(), with(None));
         }
         Self { by_name: Arc::new(by_name), bytes: self.bytes }

@@ -69,3 +69,44 @@ fn a_gateway_with_a_wrong_password_is_not_ready_until_its_file_is_corrected() {
     wait_until_ready(gateway.http_port);
     assert_eq!(query(&mut gateway.redis(), "INCR count"), Ok(2));
 }
+
+/// Whether a new connection can log in as the gateway's user with `password`.
+fn can_log_in(gateway: &Gateway, password: &str) -> bool {
+    let result = query::<()>(&mut gateway.redis(), &format!("AUTH app {password}"));
+    result.inspect_err(|error| assert_eq!(error.code(), Some("WRONGPASS"))).is_ok()
+}
+
+#[virtual_time::test]
+fn auth_accepts_the_current_and_the_previous_password_unless_clients_have_their_own() {
+    let nodes = Nodes::start();
+    let mut admin = nodes.redis(nodes.leader());
+    let flags = as_app(&nodes, &mut admin, &format!(">second >third {RULES}"));
+    let file = nodes.path().join("client.password");
+    std::fs::write(&file, "client\n").unwrap();
+    let open = Gateway::to(&nodes, &flags);
+    let guarded =
+        Gateway::to(&nodes, &format!("{flags} --client-password-file {}", file.display()));
+    let accepted_by = |gateway: &Gateway| {
+        let mut passwords = vec!["app-password", "second", "third", "client"];
+        passwords.retain(|it| can_log_in(gateway, it));
+        passwords
+    };
+
+    let mut early = open.redis();
+    execute(&mut early, "AUTH app app-password");
+    assert_eq!(accepted_by(&open), ["app-password"]);
+
+    for (password, accepted) in
+        [("second", ["app-password", "second"]), ("third", ["second", "third"])]
+    {
+        write_password(&nodes, password);
+        sleep(RELOAD_TIME);
+        assert_eq!(accepted_by(&open), accepted);
+        assert_eq!(accepted_by(&guarded), ["client"]);
+    }
+
+    execute(&mut admin, "ACL SETUSER app <app-password <second");
+    sleep(RELOAD_TIME);
+    assert_eq!(accepted_by(&open), ["second", "third"]);
+    assert_eq!(query(&mut early, "INCR count"), Ok(1));
+}

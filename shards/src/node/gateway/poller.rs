@@ -33,10 +33,7 @@ const REST_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct NodePoller {
     pub(super) name: String,
-    /// The hash of the password with which a client may log in to the gateway under the name of the gateway's user. It
-    /// is the password that is configured for clients. If there is none, it is the password with which the gateway
-    /// itself logs in to the nodes.
-    pub(super) password: Option<PasswordHash>,
+    pub(super) logins: Mutex<ClientLogins>,
     pub(super) heartbeat: Arc<Heartbeat>,
     pub(super) nodes: Arc<Nodes>,
     pub(super) ends: Arc<GroupEnds>,
@@ -45,6 +42,30 @@ pub(super) struct NodePoller {
     pub(super) front: OnceLock<Weak<FrontEnd>>,
     pub(super) known: KnownState,
     pub(super) pending_work: PendingWork,
+}
+
+/// The passwords with which a client may log in to the gateway under the name of the gateway's user.
+///
+/// If a password is configured for clients, only that one is valid. Otherwise the gateway's own password is, and so is
+/// the one that it has replaced, because an application cannot change its URL at the same instant. Accepting the
+/// previous password grants nothing: such a gateway gives a client the same permissions without a login.
+pub(super) struct ClientLogins {
+    current: Option<PasswordHash>,
+    previous: Option<PasswordHash>,
+    is_configured: bool,
+    /// The latest settings as a node has sent them, from which the front end's settings are derived.
+    received: Option<Settings>,
+}
+
+impl ClientLogins {
+    pub(super) fn new(configured: Option<PasswordHash>, own: Option<PasswordHash>) -> Self {
+        let is_configured = configured.is_some();
+        Self { current: configured.or(own), previous: None, is_configured, received: None }
+    }
+
+    fn apply_to(&self, received: &Settings) -> Settings {
+        received.clone().at_gateway(self.current.into_iter().chain(self.previous))
+    }
 }
 
 /// The cluster state that the gateway has learned from the nodes' reports. The front end reads it.
@@ -139,6 +160,17 @@ impl NodePoller {
         self.coordinator.call(messages::BEAT, self.beat(true).to_args(), Box::new(on_reply));
     }
 
+    /// Lets clients log in with the gateway's new `password`; see [`ClientLogins`]. No permission changes, so the
+    /// settings keep their version, and existing logins stay valid.
+    pub(super) fn accept_password(&self, password: PasswordHash) {
+        let mut known = self.known.settings.lock();
+        let mut logins = self.logins.lock();
+        if !logins.is_configured && logins.current != Some(password) {
+            logins.previous = logins.current.replace(password);
+            *known = logins.received.as_ref().map(|it| logins.apply_to(it));
+        }
+    }
+
     fn front(&self) -> Option<Arc<FrontEnd>> {
         self.front.get()?.upgrade()
     }
@@ -165,7 +197,10 @@ impl NodePoller {
         let mut known = self.known.settings.lock();
         let is_newer = |it: &&Settings| Some(it.changes()) > known.as_ref().map(Settings::changes);
         if let Some(settings) = report.settings.as_ref().filter(is_newer) {
-            let settings = known.insert(settings.clone().at_gateway(self.password));
+            let mut logins = self.logins.lock();
+            logins.received = Some(settings.clone());
+            let settings = known.insert(logins.apply_to(settings));
+            drop(logins);
             let user = settings.users().get(DEFAULT_USER.as_bytes());
             let is_restricted = !user.is_some_and(|user| user.is_unrestricted());
             self.clients.is_restricted.store(is_restricted, Ordering::Relaxed);

@@ -26,7 +26,7 @@ use super::coordinator::CoordinatorCalls;
 use super::ends::GroupEnds;
 use super::messages::COMMAND;
 use super::nodes::Nodes;
-use super::poller::{KnownState, NodePoller, PendingWork};
+use super::poller::{ClientLogins, KnownState, NodePoller, PendingWork};
 use crate::config::{FIRST, GroupId};
 use crate::node::group_clients::GroupClients;
 use crate::node::router::origin::{OnResult, Origin};
@@ -79,9 +79,10 @@ impl RunningGateway {
     /// Starts the threads, and begins connecting to the nodes.
     pub fn start(options: GatewayOptions, front: RespOptions) -> io::Result<Self> {
         let GatewayOptions { name, join, access, request_timeout } = options;
-        let user_password = access.credentials.as_ref().map(Credentials::password);
-        let password =
-            front.password.as_ref().map(String::as_bytes).or(user_password).map(PasswordHash::of);
+        let logins = ClientLogins::new(
+            front.password.as_ref().map(String::as_bytes).map(PasswordHash::of),
+            access.credentials.as_ref().map(Credentials::password).map(PasswordHash::of),
+        );
         let nodes = Arc::new(Nodes::new(&join, access));
         let context = ClientContext::new(request_timeout);
         let ends = GroupEnds::new(Arc::clone(&nodes), Arc::clone(context.listeners()));
@@ -99,7 +100,7 @@ impl RunningGateway {
             .start(move || hurried.upgrade().iter().for_each(|it| it.hurry()));
         let poller = Arc::new(NodePoller {
             name,
-            password,
+            logins: Mutex::new(logins),
             heartbeat: Arc::clone(&heartbeat),
             coordinator: CoordinatorCalls::new(Arc::clone(&nodes), request_timeout),
             nodes,
@@ -142,6 +143,7 @@ impl RunningGateway {
 
     /// Changes the credentials for the nodes. A working connection stays in use until its node has accepted them.
     pub fn set_credentials(&self, credentials: Credentials) {
+        self.poller.accept_password(PasswordHash::of(credentials.password()));
         self.poller.nodes.set_credentials(credentials);
     }
 
