@@ -329,13 +329,13 @@ impl SentPipeline {
             .any(|(op, early)| is_executed(early) && !op.is_read())
     }
 
-    /// The commands of the request in flight, in the order of its operations.
-    pub(super) fn commands_in_flight(&self) -> impl Iterator<Item = CommandId> {
+    /// The commands of the request in flight, in order, each with its operation.
+    pub(super) fn commands_in_flight(&self) -> impl Iterator<Item = (CommandId, Option<&Op>)> {
         self.commands
             .iter()
             .enumerate()
             .filter(|(nth, _)| self.is_in_flight(*nth))
-            .map(|it| it.1.id)
+            .map(|(nth, command)| (command.id, self.again.ops.get(nth)))
     }
 
     /// The operation of the command in flight at `position`.

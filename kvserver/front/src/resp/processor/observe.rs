@@ -80,10 +80,10 @@ pub(super) fn count_request(
     let mut tally = Tally::default();
     match sent {
         Sent::Pipeline(pipeline) => {
-            for (nth, command) in pipeline.commands_in_flight().enumerate() {
-                tally.add(command, answers.get(nth), || pipeline.copy_of(nth));
+            for (nth, (command, op)) in pipeline.commands_in_flight().enumerate() {
+                tally.add(command, answers.get(nth), || op);
                 if COMMANDS.rows()[usize::from(command)].routing != Routing::ByKeys {
-                    audit(pipeline.copy_of(nth), answers.get(nth), front, state);
+                    audit(op, answers.get(nth), front, state);
                 }
             }
         }
