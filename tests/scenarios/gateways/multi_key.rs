@@ -1,12 +1,14 @@
 //! A gateway splits multi-key reads and deletes whose keys are in several hash slots.
 
+use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 use std::time::Duration;
 
+use oarlock_processes::{Proxy, Route, free_addr};
 use redis::{Commands as _, Value};
 
 use crate::support::commands::{execute, query, run_at};
-use crate::support::gateway::Gateway;
+use crate::support::gateway::{Gateway, addrs_of};
 use crate::support::processes::Nodes;
 
 /// Three nodes with this many groups, and a gateway.
@@ -85,4 +87,39 @@ fn a_delete_with_more_parts_than_one_batch_executes_counts_each_key_once() {
     let all = keys.join(" ");
     assert_eq!(query(&mut redis, &format!("MGET {all}")), Ok(keys));
     assert_eq!(query(&mut redis, &format!("DEL {all}")), Ok(KEYS));
+}
+
+#[virtual_time::test]
+fn an_mget_of_100_keys_sends_one_request_to_each_of_four_groups() {
+    let (nodes, _) = cluster_of(4);
+    // What the gateway has sent on each of its connections.
+    let streams = Arc::new(Mutex::new(Vec::<String>::new()));
+    let proxy_to = |node: String| {
+        let streams = Arc::clone(&streams);
+        let route = move |_: &_| {
+            let mut all = streams.lock().unwrap();
+            let nth = all.len();
+            all.push(String::new());
+            let streams = Arc::clone(&streams);
+            Ok(Route::with_request_filter(move |bytes, _| {
+                streams.lock().unwrap()[nth].push_str(&String::from_utf8_lossy(bytes));
+                true
+            }))
+        };
+        Proxy::start(free_addr(), node.parse().unwrap(), route).unwrap()
+    };
+    let proxies: Vec<_> = addrs_of(&nodes).into_iter().map(proxy_to).collect();
+    let addrs: Vec<_> = proxies.iter().map(|proxy| proxy.addr().to_string()).collect();
+    let gateway = Gateway::start(&addrs, "--wait 30s");
+    let mut redis = gateway.redis();
+    execute(&mut redis, "DBSIZE");
+    // A request is repeated if a group changes its leader, as a new group may.
+    sleep(Duration::from_secs(10));
+
+    let keys: Vec<_> = (0..100).map(|nth| format!("key{nth}")).collect();
+    let line = format!("MGET {}", keys.join(" "));
+    assert_eq!(query(&mut redis, &line), Ok(vec![None::<String>; 100]));
+
+    let sent = streams.lock().unwrap().concat();
+    assert_eq!(sent.split("Gateway.Call").filter(|call| call.contains("MGET")).count(), 4);
 }
