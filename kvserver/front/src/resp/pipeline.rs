@@ -317,6 +317,11 @@ impl SentPipeline {
         self.again.only_reads()
     }
 
+    /// See [`SplitCommands::gathered_bytes`].
+    pub(super) fn gathered_bytes(&self) -> usize {
+        self.splits.gathered_bytes()
+    }
+
     /// Whether a later write of this pipeline has already been executed, while an earlier command
     /// is still in flight. That can happen if the two commands belong to different Raft groups.
     pub(super) fn has_executed_later_write(&self) -> bool {

@@ -666,6 +666,7 @@ impl CommandProcessor {
         self.parser.kept_bytes()
             + self.pipeline.commands.bytes()
             + self.pending.as_ref().map_or(0, Pending::kept_bytes)
+            + self.activity.gathered_bytes()
             + self.state.kept_bytes()
             + self.subscribing.kept_bytes()
             + self.observer.monitor_feed.kept_bytes()

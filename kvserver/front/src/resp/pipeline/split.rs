@@ -40,7 +40,7 @@ pub(in crate::resp) struct SplitCommand {
     part_count: usize,
     /// The encoded replies to the first parts, and their total size.
     replies: Vec<Bytes>,
-    reply_bytes: usize,
+    gathered_bytes: usize,
     memory_bytes_max: usize,
 }
 
@@ -88,7 +88,7 @@ impl SplitCommand {
             part_of_key,
             part_count,
             replies: Vec::new(),
-            reply_bytes: 0,
+            gathered_bytes: 0,
             memory_bytes_max,
         };
         let ops = parts.into_iter().map(|words| Op::Command { db: 0, protocol, writes, words });
@@ -103,16 +103,17 @@ impl SplitCommand {
             Ok(answer) => encode(|writer| writer.answer(answer)),
             Err(error) => encode(|writer| writer.error(error)),
         };
-        self.reply_bytes = self.reply_bytes.saturating_add(reply.len());
-        if self.reply_bytes > limits.reply_bytes {
-            let error = CommandError::at_limit(OpError::AnswerTooLarge, limits);
-            self.replies.push(encode(|writer| writer.error(error)));
-        } else if self.reply_bytes > self.memory_bytes_max {
-            let error = "-ERR the reply would exceed this gateway's memory for clients; ask for fewer keys\r\n";
-            self.replies.push(error.into());
+        let total_bytes = self.gathered_bytes + reply.len();
+        let kept = if total_bytes > limits.reply_bytes {
+            encode(|writer| writer.error(CommandError::at_limit(OpError::AnswerTooLarge, limits)))
+        } else if total_bytes > self.memory_bytes_max {
+            "-ERR the reply would exceed this gateway's memory for clients; ask for fewer keys\r\n"
+                .into()
         } else {
-            self.replies.push(reply);
-        }
+            reply
+        };
+        self.gathered_bytes += kept.len();
+        self.replies.push(kept);
     }
 
     /// The reply to the whole command, once all parts have theirs.
@@ -152,7 +153,7 @@ impl SplitCommand {
             self.replies.iter().map(|it| Some(split_line(it)?.1)).collect::<Option<_>>()?;
 
         let mut merged = format!("*{}\r\n", self.part_of_key.len()).into_bytes();
-        merged.reserve(self.reply_bytes);
+        merged.reserve(self.gathered_bytes);
         for &part in &self.part_of_key {
             let items = unread[part];
             // A null has a negative length in RESP2, and no length in RESP3.
@@ -175,6 +176,11 @@ impl SplitCommands {
     /// By how much the number of parts without a result exceeds the number of their commands.
     pub(super) fn extra_parts(&self) -> usize {
         self.0.iter().map(|it| it.part_count - it.replies.len() - 1).sum()
+    }
+
+    /// The size of the parts' replies that are kept until their command is complete. Only the first command has any.
+    pub(super) fn gathered_bytes(&self) -> usize {
+        self.0.front().map_or(0, |it| it.gathered_bytes)
     }
 
     /// Whether a command without a reply may already have deleted keys.

@@ -81,7 +81,7 @@
 use std::time::Instant;
 
 use super::fences::FencePoint;
-use super::in_flight::InFlight;
+use super::in_flight::{InFlight, Sent};
 use crate::resp::server_state::announcer::Version;
 
 /// What a connection is doing.
@@ -98,6 +98,14 @@ pub(super) enum Activity {
 impl Activity {
     pub(super) fn waiting(reason: Reason, deadline: Option<Instant>) -> Self {
         Self::Waiting(Wait { reason, deadline })
+    }
+
+    /// The size of the replies that a split command has gathered from earlier requests.
+    pub(super) fn gathered_bytes(&self) -> usize {
+        match self {
+            Self::InFlight(InFlight { sent: Sent::Pipeline(sent), .. }) => sent.gathered_bytes(),
+            _ => 0,
+        }
     }
 }
 
