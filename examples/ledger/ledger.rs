@@ -1,4 +1,4 @@
-//! A state machine whose state is in a redb database, together with its applied index and its cluster's id.
+//! A state machine whose state is in a redb database, together with its applied index and its history id.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,7 +8,7 @@ use redb::{Database, Error, ReadableDatabase, ReadableTable, TableDefinition, Wr
 
 const BALANCES: TableDefinition<&str, u64> = TableDefinition::new("balances");
 const APPLIED: TableDefinition<(), Index> = TableDefinition::new("applied");
-const CLUSTER: TableDefinition<(), u64> = TableDefinition::new("cluster");
+const HISTORY: TableDefinition<(), u64> = TableDefinition::new("history");
 
 /// The panic message for a database error. A panic stops only this node, and the other nodes continue. Returning the
 /// error as the command's result would be wrong: this replica would skip a command that the others apply, and diverge.
@@ -21,8 +21,8 @@ impl Wire for Deposit {}
 #[derive(Debug)]
 pub(crate) struct Ledger {
     database: Database,
-    /// The cluster of the node that runs this ledger.
-    cluster_id: Option<u64>,
+    /// The history of the log that this ledger follows, once the node has announced it.
+    history_id: Option<u64>,
 }
 
 impl Ledger {
@@ -31,9 +31,9 @@ impl Ledger {
         let transaction = database.begin_write()?;
         transaction.open_table(BALANCES)?;
         transaction.open_table(APPLIED)?;
-        transaction.open_table(CLUSTER)?;
+        transaction.open_table(HISTORY)?;
         transaction.commit()?;
-        Ok(Self { database, cluster_id: None })
+        Ok(Self { database, history_id: None })
     }
 
     pub(crate) fn balances(&self) -> Result<BTreeMap<String, u64>, Error> {
@@ -49,7 +49,7 @@ impl Ledger {
         Ok(self.database.begin_read()?.open_table(table)?.get(())?.map(|it| it.value()))
     }
 
-    /// Runs `change` and stores `index` as the applied index, with the cluster that it refers to, in one database
+    /// Runs `change` and stores `index` as the applied index, with the history that it refers to, in one database
     /// transaction. After a crash, the database therefore has either all of these or none.
     fn write<T>(
         &self,
@@ -59,8 +59,8 @@ impl Ledger {
         let transaction = self.database.begin_write()?;
         let result = change(&transaction)?;
         transaction.open_table(APPLIED)?.insert((), index)?;
-        if let Some(cluster_id) = self.cluster_id {
-            transaction.open_table(CLUSTER)?.insert((), cluster_id)?;
+        if let Some(history_id) = self.history_id {
+            transaction.open_table(HISTORY)?.insert((), history_id)?;
         }
         transaction.commit()?;
         Ok(result)
@@ -76,12 +76,12 @@ impl StateMachine for Ledger {
         Some(self.stored(APPLIED).expect(WORKS).unwrap_or(0))
     }
 
-    fn applied_cluster_id(&self) -> Option<u64> {
-        self.stored(CLUSTER).expect(WORKS)
+    fn applied_history_id(&self) -> Option<u64> {
+        self.stored(HISTORY).expect(WORKS)
     }
 
-    fn set_cluster_id(&mut self, cluster_id: u64) {
-        self.cluster_id = Some(cluster_id);
+    fn set_history_id(&mut self, history_id: u64) {
+        self.history_id = Some(history_id);
     }
 
     fn apply(&mut self, id: EntryId, Deposit(account, amount): Deposit) -> u64 {

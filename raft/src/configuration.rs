@@ -77,6 +77,11 @@ impl Bootstrap {
         self.is_done
     }
 
+    /// The bootstrap's number, once it is complete. An incomplete bootstrap may still be replaced by another one.
+    pub(crate) fn final_number(self) -> Option<u64> {
+        self.is_done.then_some(self.number)
+    }
+
     /// Whether the two bootstraps have both begun, and are different ones.
     pub(crate) fn differs_from(self, other: Self) -> bool {
         let none = Self::default();

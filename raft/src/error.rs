@@ -32,10 +32,11 @@ pub enum OpenError {
         /// The decoding error.
         source: CodecError,
     },
-    /// The state machine refused the snapshot, or cannot decode the first command after it.
-    #[error("the state machine cannot restore the data on disk at entry {last_included}: {source}")]
+    /// The state machine refused the snapshot, cannot decode the first command after it, or has a database that cannot
+    /// be used with this log.
+    #[error("{}: {source}", failed_restore(*.last_included))]
     Restore {
-        /// The snapshot's last entry, or that command.
+        /// The snapshot's last entry, or that command. Its index is 0 if the database is at fault.
         last_included: EntryId,
         /// The state machine's error.
         source: RestoreError,
@@ -188,6 +189,13 @@ impl SnapshotError {
             other => Self::Storage(other),
         }
     }
+}
+
+fn failed_restore(at: EntryId) -> String {
+    if at.index == 0 {
+        return "the state machine's database cannot be used".to_owned();
+    }
+    format!("the state machine cannot restore the data on disk at entry {at}")
 }
 
 fn at_entry(id: Option<EntryId>) -> String {

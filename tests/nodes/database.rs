@@ -4,13 +4,13 @@
 #[path = "../../examples/ledger/ledger.rs"]
 mod ledger;
 
-use std::env;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::{env, fs};
 
 use ledger::{Deposit, Ledger};
-use oarlock::{Node, PeerId, ReplicatedOptions, SiteOptions, StartError};
+use oarlock::{Node, PeerId, ReplicatedOptions, SiteOptions, StartError, StateMachine};
 use oarlock_processes::Process;
 use oarlock_tester::Tester;
 
@@ -97,7 +97,7 @@ fn the_ledger_passes_the_tester() {
 }
 
 #[virtual_time::test]
-fn a_database_that_stores_its_cluster_id_is_refused_by_a_longer_log_of_another_cluster() {
+fn a_database_that_stores_its_history_id_is_refused_by_a_longer_log_of_another_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), "log", "db").unwrap();
     node.submit(&deposit()).unwrap();
@@ -114,6 +114,64 @@ fn a_database_that_stores_its_cluster_id_is_refused_by_a_longer_log_of_another_c
     assert_eq!(start_restored("new-db").unwrap().submit(&deposit()), Ok(2));
 
     let error = start_restored("db").unwrap_err().to_string();
-    assert!(error.contains("has applied entries of cluster"), "{error}");
+    assert!(error.contains("has applied entries of history"), "{error}");
     assert_eq!(balance(&start_restored("new-db").unwrap()), 2);
+}
+
+#[virtual_time::test]
+fn a_database_of_an_earlier_bootstrap_with_the_same_members_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    start(dir.path(), "log", "old-db").unwrap().submit(&deposit()).unwrap();
+    fs::remove_dir_all(dir.path().join("log")).unwrap();
+    let node = start(dir.path(), "log", "db").unwrap();
+    for _ in 0..10 {
+        node.submit(&deposit()).unwrap();
+    }
+    drop(node);
+
+    let error = start(dir.path(), "log", "old-db").unwrap_err().to_string();
+    assert!(error.starts_with("the state machine's database cannot be used"), "{error}");
+    assert!(error.contains("has applied entries of history"), "{error}");
+    assert_eq!(balance(&start(dir.path(), "log", "db").unwrap()), 10);
+}
+
+#[virtual_time::test]
+fn a_database_that_is_filled_from_a_snapshot_stores_the_same_history_id() {
+    let dir = tempfile::tempdir().unwrap();
+    let history_id = |node: &Node<Ledger>| node.read(Ledger::applied_history_id).unwrap();
+    let node = start(dir.path(), "log", "db").unwrap();
+    node.submit(&deposit()).unwrap();
+    node.replicated().take_snapshot(LONG).unwrap();
+    let first = history_id(&node).unwrap();
+    drop(node);
+
+    for database in ["db", "empty-db", "empty-db"] {
+        assert_eq!(history_id(&start(dir.path(), "log", database).unwrap()), Some(first));
+    }
+}
+
+#[virtual_time::test]
+fn a_start_that_refuses_the_database_keeps_the_bootstrap_permission() {
+    let dir = tempfile::tempdir().unwrap();
+    start(dir.path(), "old-log", "old-db").unwrap().submit(&deposit()).unwrap();
+    oarlock::permit_bootstrap(dir.path().join("log")).unwrap();
+    let permit = dir.path().join("log/BOOTSTRAP");
+
+    start(dir.path(), "log", "old-db").unwrap_err();
+    assert!(permit.exists());
+    drop(start(dir.path(), "log", "db").unwrap());
+    assert!(!permit.exists());
+}
+
+#[virtual_time::test]
+fn a_restore_into_a_directory_with_a_bootstrap_permission_names_the_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let (backup, target) = (dir.path().join("backup"), dir.path().join("new-log"));
+    let node = start(dir.path(), "log", "db").unwrap();
+    node.submit(&deposit()).unwrap();
+    node.backup(&backup).unwrap();
+
+    oarlock::permit_bootstrap(&target).unwrap();
+    let error = oarlock::restore(&backup, &target, PeerId(2), "127.0.0.1:0").unwrap_err();
+    assert!(error.to_string().contains("BOOTSTRAP"), "{error}");
 }

@@ -1,4 +1,4 @@
-//! Restores and recoveries with a state machine whose database stores only its applied index, and no cluster id.
+//! Restores and recoveries with a state machine whose database stores only its applied index, and no history id.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};

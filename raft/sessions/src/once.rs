@@ -176,8 +176,8 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
         self.machine.applied_index()
     }
 
-    fn set_cluster_id(&mut self, cluster_id: u64) {
-        self.machine.set_cluster_id(cluster_id);
+    fn set_history_id(&mut self, history_id: u64) {
+        self.machine.set_history_id(history_id);
     }
 
     fn changed_keys(&self, numbered: &Self::Command) -> Option<Vec<Vec<u8>>> {

@@ -14,7 +14,9 @@ use oarlock_storage::Recovered;
 use oarlock_sync::stages;
 
 use crate::error::{OpenError, ReadError, RestoreError, Stopped, SubmitError};
-use crate::replicated::history::{applied_max_at_fork, has_fork_marker};
+use crate::replicated::history::{
+    applied_max_at_fork, has_fork_marker, history_id_in, history_id_of,
+};
 use crate::replicated::state_machine::{ONCE_MAGIC, StateMachine};
 use crate::rules::ReadNumber;
 use crate::types::{Entry, EntryId, EntryKind, Index, PeerId, Snapshot};
@@ -55,8 +57,13 @@ impl<M: StateMachine> AppliedState<M> {
         let base = recovered.snapshot.as_ref().map(|it| it.meta.last_included).unwrap_or_default();
         let last = recovered.entries.last().map_or(base, |entry| entry.id);
         let fork = applied_max_at_fork(&recovered.entries, recovered.hard_state.current_term);
-        let kept = kept_index(&machine, last.index, fork)
-            .map_err(|source| OpenError::Restore { last_included: last, source })?;
+        let kept = check_history(&machine, recovered)
+            .and_then(|()| kept_index(&machine, last.index, fork))
+            .map_err(|source| OpenError::Restore { last_included: EntryId::default(), source })?;
+        if let Some(snapshot) = &recovered.snapshot {
+            announce_history(&mut machine, &snapshot.meta.configuration);
+        }
+
         // If the snapshot predates a fork, a database at the snapshot's index may have come there by other commands.
         // Replacing it only at the first start is not enough, because a power failure can undo that transaction.
         let needs_snapshot = kept == 0
@@ -141,6 +148,10 @@ impl<M: StateMachine> AppliedState<M> {
     }
 
     fn apply(&mut self, entry: &Entry) -> Result<(), String> {
+        if entry.tag == EntryKind::Configuration.tag() {
+            announce_history(&mut self.machine, &entry.data);
+        }
+
         let mut output = None;
         if entry.tag == EntryKind::Command.tag() && !self.is_ahead() {
             let applied = self.machine.apply_encoded(entry.id, &entry.data);
@@ -164,6 +175,7 @@ impl<M: StateMachine> AppliedState<M> {
     /// it.
     pub(crate) fn restore(&mut self, snapshot: &Snapshot) -> Result<(), String> {
         let last_included = snapshot.meta.last_included;
+        announce_history(&mut self.machine, &snapshot.meta.configuration);
         if self.kept_through.is_none_or(|kept| kept < last_included.index) {
             restore(&mut self.machine, snapshot).map_err(|error| {
                 format!("the leader's snapshot at {last_included} cannot be restored: {error}")
@@ -259,6 +271,31 @@ impl<M: StateMachine> AppliedState<M> {
     }
 }
 
+/// Tells `machine` the history id in a committed `configuration`, if that has one.
+fn announce_history<M: StateMachine>(machine: &mut M, configuration: &[u8]) {
+    if let Some(history_id) = history_id_in(configuration) {
+        machine.set_history_id(history_id);
+    }
+}
+
+/// What to do about a database that belongs to another log.
+const FOREIGN_DATABASE_ADVICE: &str = "start with the data directory that belongs to this database, or with an \
+                                       empty database, which the node then fills";
+
+/// Fails if `machine` has stored a history id that is not that of the `recovered` log.
+fn check_history<M: StateMachine>(machine: &M, recovered: &Recovered) -> Result<(), RestoreError> {
+    let Some(stored) = machine.applied_history_id() else { return Ok(()) };
+    let of_log = match history_id_of(recovered) {
+        Some(own) if own == stored => return Ok(()),
+        Some(own) => format!("has history {own}"),
+        None => "records no complete bootstrap".to_owned(),
+    };
+    Err(RestoreError(format!(
+        "it has applied entries of history {stored}, but not from this log, which {of_log}. Every bootstrap, restore \
+         and recovery of a cluster begins a new history; {FOREIGN_DATABASE_ADVICE}"
+    )))
+}
+
 /// Returns the index of the last entry that `machine` has applied and persisted itself, or 0 if it does not persist its
 /// own state.
 ///
@@ -277,8 +314,8 @@ fn kept_index<M: StateMachine>(
              the state".to_owned(),
         )),
         Some(kept) if kept > last => Err(RestoreError(format!(
-            "it has applied entry {kept}, but not from this log; start with the directory that belongs to its \
-             database, or with an empty database"
+            "it has applied entry {kept}, but not from this log, which ends at entry {last}; \
+             {FOREIGN_DATABASE_ADVICE}"
         ))),
         Some(kept) if fork.is_some_and(|applied_max| kept > applied_max) => Err(RestoreError(format!(
             "it has applied entry {kept}, but not from this log, which was restored or recovered and has not been \

@@ -1,5 +1,13 @@
 //! Keeps a state machine's own database from being used with a log that it does not belong to.
 //!
+//! A *history* is the log of one cluster, from its bootstrap, restore or recovery onwards. Its id is
+//! the bootstrap number in the configuration. The cluster id would not do, because equal member
+//! lists give equal cluster ids. A database that stores the history id is checked at every start.
+//!
+//! The state machine learns the id only from applied entries and snapshots. These are committed, so
+//! the log of a database's own peer always has the id that the database has stored.
+//!
+//! A database that stores no id has a weaker protection.
 //! A restore or a recovery starts a new history from a copy of an old log. The indexes of the two
 //! histories overlap, so the database's applied index cannot show which of them it followed. The
 //! new log therefore ends with a *fork marker*: a no-op entry that holds the highest applied index
@@ -10,10 +18,28 @@
 //! is the last entry: a peer that joins later may restart when it has copied and applied the log up
 //! to exactly there. Builds that do not know the marker see an ordinary no-op.
 
+use oarlock_storage::Recovered;
+
+use crate::configuration::Configuration;
 use crate::types::{Entry, EntryId, EntryKind, Index, Term};
 
 /// The start of a fork marker's payload. The index follows, as 8 bytes in little-endian order.
 const FORK_MAGIC: &[u8] = b"OARFORK1";
+
+/// The history id in an encoded configuration, if its bootstrap is complete. A configuration that
+/// cannot be decoded has none here; the peer itself reports it.
+pub(crate) fn history_id_in(configuration: &[u8]) -> Option<u64> {
+    Configuration::decode(configuration).ok()?.bootstrap().final_number()
+}
+
+/// The history id of a recovered log. `None` if the log records no complete bootstrap.
+pub(crate) fn history_id_of(recovered: &Recovered) -> Option<u64> {
+    let last = recovered.entries.iter().rfind(|entry| entry.tag == EntryKind::Configuration.tag());
+    match last {
+        Some(entry) => history_id_in(&entry.data),
+        None => history_id_in(&recovered.snapshot.as_ref()?.meta.configuration),
+    }
+}
 
 /// Returns the fork marker that follows `last`, the first entry of a new cluster. At its first
 /// start, the node refuses a database that has applied an entry after `applied_max`.

@@ -29,7 +29,7 @@ pub const ONCE_MAGIC: [u8; 8] = *b"OARONCE1";
 /// | for | also implement |
 /// |---|---|
 /// | peers that compare their states | [`view`](Self::view) |
-/// | a state in a database of your own | [`applied_index`](Self::applied_index), [`restore_from`](Self::restore_from), [`applied_cluster_id`](Self::applied_cluster_id), [`set_cluster_id`](Self::set_cluster_id) |
+/// | a state in a database of your own | [`applied_index`](Self::applied_index), [`restore_from`](Self::restore_from), [`applied_history_id`](Self::applied_history_id), [`set_history_id`](Self::set_history_id) |
 /// | many callers that wait for different parts of the state | [`changed_keys`](Self::changed_keys) |
 /// | a state that is too large to copy | [`unsaved_bytes`](Self::unsaved_bytes), [`freeze`](Self::freeze), [`published`](Self::published) |
 pub trait StateMachine: Send + 'static {
@@ -138,22 +138,27 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
-    /// The cluster id that was stored together with the [applied index](Self::applied_index), if any.
+    /// The [history id](Self::set_history_id) that was stored together with the
+    /// [applied index](Self::applied_index), if any.
     ///
-    /// An index alone does not show which log it refers to. `Node::start` therefore refuses a
-    /// machine that returns the id of another cluster than that of the node's data directory. The
-    /// default is `None`, which every cluster accepts.
-    fn applied_cluster_id(&self) -> Option<u64> {
+    /// An index alone does not show which log it refers to. A peer therefore refuses to start with
+    /// a machine that returns another id than that of its log. The default is `None`, which every
+    /// peer accepts.
+    fn applied_history_id(&self) -> Option<u64> {
         None
     }
 
-    /// Called by `Node::start` with the id of the node's cluster, before the state is changed.
+    /// Called with the id of the log's history, before the first command is applied or a snapshot is
+    /// restored. The call may be repeated with the same id.
+    ///
+    /// The id is the same on all peers of a cluster. Every bootstrap, restore and recovery chooses a
+    /// new random one. Clusters that Oarlock 0.1 created have the id 0, which may be announced only
+    /// after their older commands.
     ///
     /// A machine that persists its own state should remember the id, and store it in every
-    /// transaction that stores the applied index. It must not store the id in this call, because
-    /// the node may still refuse the database. The default does nothing.
-    fn set_cluster_id(&mut self, cluster_id: u64) {
-        let _ = cluster_id;
+    /// transaction that stores the applied index. The default does nothing.
+    fn set_history_id(&mut self, history_id: u64) {
+        let _ = history_id;
     }
 
     /// The keys whose part of the state `command` may change. Only the callers of

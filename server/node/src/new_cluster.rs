@@ -20,7 +20,7 @@ pub const BACKUP_NODE_ID: u64 = 0;
 /// [`may_found`](crate::Options::may_found) is false. Creates `dir` if it does not exist.
 ///
 /// Call this for every initial member, and only when an operator asks for a new cluster. The permission is a file in
-/// `dir` which the next start deletes, so a node that loses its directory does not have it. It has no effect on a node
+/// `dir` which the next successful start deletes, so a node that loses its directory does not have it. It has no effect on a node
 /// that has data, or that reaches a member with data. It cannot protect the data of a member that is down.
 ///
 /// ```

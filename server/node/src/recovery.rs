@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use oarlock_raft::{EntryId, Index, NewClusterError, PeerId, applied_max_at_fork, fork_marker};
 use oarlock_storage::inspect::{Salvage, create_directory};
-use oarlock_storage::{Identity, StorageError};
+use oarlock_storage::{BootstrapPermit, Identity, StorageError};
 
 use crate::addresses;
 use crate::new_cluster::{BACKUP_NODE_ID, begin_new_cluster};
@@ -55,6 +55,15 @@ pub enum RecoveryError {
         /// The marker file that records the divergence.
         mark: PathBuf,
     },
+    /// [`permit_bootstrap`](crate::permit_bootstrap) was called for the directory into which a backup is restored.
+    #[error(
+        "{dir} is not empty: it holds the file BOOTSTRAP, which `permit_bootstrap` has created. A restored node needs \
+         no such permission, so delete the file and restore again"
+    )]
+    BootstrapPermitted {
+        /// The directory.
+        dir: PathBuf,
+    },
     /// A directory cannot be read or written, or a node runs on it.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -73,6 +82,10 @@ pub fn restore(
     id: PeerId,
     address: &str,
 ) -> Result<NewCluster, RecoveryError> {
+    if BootstrapPermit::in_dir(dir.as_ref()).is_granted() {
+        return Err(RecoveryError::BootstrapPermitted { dir: dir.as_ref().to_owned() });
+    }
+
     let salvage = Salvage::read_only(backup.as_ref())?;
     let mut given_up = salvage.given_up.clone();
     if given_up.is_empty() && !salvage.is_whole_backup()? {

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use oarlock_raft::{
-    Cluster, EntryId, OpenError, PeerId, Replicated, ReplicatedOptions, RestoreError, StateMachine,
-    VERIFY_INTERVAL,
+    Cluster, OpenError, PeerId, Replicated, ReplicatedOptions, StateMachine, VERIFY_INTERVAL,
 };
 use oarlock_rpc::Router;
 use oarlock_rpc::codec::Wire;
@@ -43,19 +42,18 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
     /// time-out.
     pub fn start(
         site: &SiteOptions,
-        mut machine: M,
+        machine: M,
         mut options: ReplicatedOptions,
     ) -> Result<Self, StartError> {
         let _entered = ThreadSupervisor::default().enter();
-        let (cluster, mut persister, listener) = Site::prepare(site)?.split();
+        let (cluster, persister, listener) = Site::prepare(site)?.split();
         let cluster_id = listener.identity().cluster_id;
-        if let Some(other) = machine.applied_cluster_id().filter(|id| *id != cluster_id) {
-            return Err(foreign_database(&mut persister, other, cluster_id).into());
-        }
-        machine.set_cluster_id(cluster_id);
 
-        options.raft.may_found |= BootstrapPermit::in_dir(&site.dir).take()?;
+        // Only a start that has accepted the directory and the state machine uses up the permission.
+        let permit = BootstrapPermit::in_dir(&site.dir);
+        options.raft.may_found |= permit.is_granted();
         let mut node = Self::open(site.id, cluster, Box::new(persister), machine, options)?;
+        permit.take()?;
         node.cluster_id = Some(cluster_id);
         node.server = Some(listener.serve(node.service())?);
         Ok(node)
@@ -88,18 +86,5 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
             numbers: Numbers::default(),
             level,
         })
-    }
-}
-
-/// The error for a state machine whose database was written in the cluster `other`, while `persister` belongs to `own`.
-fn foreign_database(persister: &mut dyn Persister, other: u64, own: u64) -> OpenError {
-    let recovered = persister.load();
-    let base = recovered.snapshot.map_or(EntryId::default(), |it| it.meta.last_included);
-    OpenError::Restore {
-        last_included: recovered.entries.last().map_or(base, |entry| entry.id),
-        source: RestoreError(format!(
-            "it has applied entries of cluster {other}, but not from this log, which belongs to cluster {own}; start \
-             with the directory that belongs to its database, or with an empty database"
-        )),
     }
 }
