@@ -116,8 +116,8 @@ pub use replicated::{
     COMMAND_ADVICE, ONCE_MAGIC, VERIFY_INTERVAL, applied_max_at_fork, fork_marker,
 };
 pub use replicated::{
-    Frozen, Leadership, Replicated, ReplicatedOptions, Room, StateMachine, TakeSnapshotError,
-    VerifyError,
+    EstablishError, Frozen, Leadership, Replicated, ReplicatedOptions, Room, StateMachine,
+    TakeSnapshotError, VerifyError,
 };
 pub use rules::HealthIssue;
 #[doc(hidden)]

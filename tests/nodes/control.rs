@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use oarlock::storage::DiskPersister;
 use oarlock::{
-    Change, ChangeError, Leadership, Node, PeerId, Raft, ReadError, Replicated, ReplicatedOptions,
-    RoleName, Site, SiteOptions, SubmitError, TakeSnapshotError,
+    Change, ChangeError, Leadership, Node, PeerId, Raft, Replicated, ReplicatedOptions, RoleName,
+    Site, SiteOptions, SubmitError, TakeSnapshotError,
 };
 
 use super::{Account, Change as Command, Cluster, LONG};
@@ -144,7 +144,9 @@ fn an_established_leader_has_applied_the_commands_of_its_predecessors() {
         assert_eq!(node.read_stale(|account| account.0), Ok(balance));
 
         let earlier = node.wait_until_established(term - 1, deadline());
-        assert!(matches!(earlier, Err(ReadError::NotLeader { .. })), "{earlier:?}");
+        let expected =
+            oarlock::EstablishError::NotLeaderInTerm { term: term - 1, current_term: term };
+        assert_eq!(earlier, Err(expected));
         node.submit(&Command::Put(1)).unwrap().unwrap();
     }
 }

@@ -5,11 +5,31 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::Replicated;
-use crate::error::ReadError;
+use crate::error::{ReadError, Stopped};
 use crate::peer::Shared;
 use crate::replicated::state_machine::StateMachine;
 use crate::rules::Due;
 use crate::types::Term;
+
+/// Why [`Replicated::wait_until_established`] has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum EstablishError {
+    /// This peer does not lead in the given term. It may lead in another one.
+    #[error("this peer does not lead in term {term}; its current term is {current_term}")]
+    NotLeaderInTerm {
+        /// The term that the caller has passed.
+        term: Term,
+        /// This peer's current term.
+        current_term: Term,
+    },
+    /// The deadline has passed. This peer may still lead, and the call can be repeated.
+    #[error("the leader has not caught up with its predecessors' commands in time")]
+    TimedOut,
+    /// The peer stopped.
+    #[error(transparent)]
+    Stopped(#[from] Stopped),
+}
 
 impl<M: StateMachine> Replicated<M> {
     /// Reports when this peer gains or loses leadership, for work that only the leader should do:
@@ -45,19 +65,26 @@ impl<M: StateMachine> Replicated<M> {
     /// Waits until this peer, as the leader of `term`, has applied every command that an earlier
     /// leader committed. `term` comes from [`leadership`](Self::leadership).
     ///
-    /// Fails with [`ReadError::NotLeader`] if this peer does not lead in `term`, or loses the
-    /// leadership during the wait. After [`ReadError::TimedOut`] it may still lead, and the call can
-    /// be repeated.
-    pub fn wait_until_established(&self, term: Term, deadline: Instant) -> Result<(), ReadError> {
+    /// Fails if this peer does not lead in `term`, or loses the leadership during the wait.
+    pub fn wait_until_established(
+        &self,
+        term: Term,
+        deadline: Instant,
+    ) -> Result<(), EstablishError> {
+        let not_leader = || EstablishError::NotLeaderInTerm { term, current_term: self.leader().0 };
         // A linearizable read waits for the first entry of the leader's term, which follows all
         // entries of its predecessors.
         let check_term = || match self.raft.stopped() {
-            Some(stopped) => Err(ReadError::Stopped(stopped)),
+            Some(stopped) => Err(EstablishError::Stopped(stopped)),
             None if self.raft.get_state() == (term, true) => Ok(()),
-            None => Err(ReadError::NotLeader { leader: self.leader().1 }),
+            None => Err(not_leader()),
         };
         check_term()?;
-        self.read_until(|_| (), deadline)?;
+        self.read_until(|_| (), deadline).map_err(|error| match error {
+            ReadError::NotLeader { .. } => not_leader(),
+            ReadError::TimedOut => EstablishError::TimedOut,
+            ReadError::Stopped(stopped) => EstablishError::Stopped(stopped),
+        })?;
         check_term()
     }
 }

@@ -18,7 +18,7 @@ mod verify;
 
 #[doc(hidden)]
 pub use history::{applied_max_at_fork, fork_marker};
-pub use leadership::Leadership;
+pub use leadership::{EstablishError, Leadership};
 #[doc(hidden)]
 pub use state_machine::{COMMAND_ADVICE, ONCE_MAGIC};
 pub use state_machine::{Frozen, Room, StateMachine};

@@ -77,10 +77,11 @@ pub use new_cluster::{BACKUP_NODE_ID, begin_new_cluster};
 pub use node::Node;
 pub use oarlock_raft::{
     Change, ChangeError, Cluster, ComparedReplica, Comparison, Configuration, Consistency, Digest,
-    Digester, Entry, EntryId, Frozen, HealthIssue, Index, Leadership, LeadershipTransferError,
-    LeaseReads, OpenError, Options, PeerId, PeerStatus, Peers, Raft, ReadError, Replicated,
-    ReplicatedOptions, RestoreError, RoleName, Room, Snapshot, SnapshotError, StateMachine,
-    StateView, Status, Stopped, SubmitError, TakeSnapshotError, Term, Verdict, VerifyError,
+    Digester, Entry, EntryId, EstablishError, Frozen, HealthIssue, Index, Leadership,
+    LeadershipTransferError, LeaseReads, OpenError, Options, PeerId, PeerStatus, Peers, Raft,
+    ReadError, Replicated, ReplicatedOptions, RestoreError, RoleName, Room, Snapshot,
+    SnapshotError, StateMachine, StateView, Status, Stopped, SubmitError, TakeSnapshotError, Term,
+    Verdict, VerifyError,
 };
 #[doc(hidden)]
 pub use oarlock_raft::{ChangeState, HandOverError};
