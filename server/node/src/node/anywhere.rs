@@ -53,6 +53,8 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
 
     /// Like [`submit`](Self::submit), with a deadline. If the leader is another node and does not
     /// answer within two seconds, this returns [`SubmitError::Unknown`].
+    ///
+    /// The deadline limits only the wait. Even if it has already passed, the command is sent if a leader is reachable.
     pub fn submit_until(
         &self,
         command: &M::Command,
