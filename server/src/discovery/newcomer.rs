@@ -139,11 +139,12 @@ impl Newcomer<'_> {
                 "a new cluster needs {expect} nodes, each with its own address and directory, and \
                  {count} are listed. Start the others with the same command line"
             ),
-            Obstacle::Agreement => {
-                "the other nodes have not agreed to bootstrap with the same nodes. Give all nodes the same member \
-                 list, and check their logs"
-                    .to_owned()
-            }
+            Obstacle::Agreement => format!(
+                "the other nodes have not agreed to bootstrap with the same nodes. Check their logs. All nodes need \
+                 the same member list, and each node with --no-bootstrap needs its own permission. Only if this is \
+                 the first start of a new cluster, run `{} bootstrap --dir DIR` on those machines",
+                self.config.program
+            ),
             Obstacle::FoundersGone => format!(
                 "most nodes with which it had agreed to bootstrap are gone, and may hold data. Bring \
                  their directories back. {start_over}"
@@ -179,7 +180,8 @@ impl Newcomer<'_> {
                 own.level
             ),
             Obstacle::NodeId => {
-                "the leader has not assigned it a node id yet. Check that the leader can reach it".to_owned()
+                "the leader has not assigned it a node id yet. Check that the leader can reach it"
+                    .to_owned()
             }
         }
     }

@@ -140,17 +140,22 @@ fn strict_nodes_bootstrap_once_on_request_and_wait_after_all_disks_are_lost() {
     };
 
     start_all_empty_and_see_them_wait(&mut machines);
-    for dir in &dirs {
-        run_ok(&["bootstrap", "--dir", dir]);
+    let bootstrap = |machine: usize| run_ok(&["bootstrap", "--dir", &dirs[machine]]);
+    assert!(bootstrap(0).contains("is empty, and may now bootstrap"));
+    machines.log(0).wait_for("each node with --no-bootstrap needs its own permission");
+    assert!(bootstrap(0).contains("was already permitted"));
+    for machine in [1, 2] {
+        bootstrap(machine);
     }
     settled(&machines);
     machines.ask(0, &["put", "key", "kept"]).unwrap();
+    assert!(bootstrap(0).contains("already has data"));
     assert!(!machines.dir_of(0).join("BOOTSTRAP").exists());
 
     // A node that gets the permission by mistake joins the existing cluster.
     machines.kill(2);
     fs::remove_dir_all(&dirs[2]).unwrap();
-    run_ok(&["bootstrap", "--dir", &dirs[2]]);
+    assert!(bootstrap(2).contains("has another --dir and will not see this permission"));
     start(&mut machines, 2, &["--no-bootstrap"]);
     assert_eq!(settled(&machines)[2], 4);
     assert_eq!(machines.ask(2, &["get", "key"]).unwrap(), "kept\n");

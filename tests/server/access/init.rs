@@ -132,6 +132,21 @@ fn no_bootstrap_is_written_only_on_request_and_later_runs_keep_it() {
 }
 
 #[test]
+fn bootstrap_asks_for_the_data_directory_when_it_is_given_the_generated_files() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("setup");
+    assert_done(&init(&dir, "--members a,b,c --no-bootstrap"));
+
+    let settings = "holds a node's settings, not its data";
+    for (name, problem) in [("", settings), ("node", settings), ("ca.crt", "is not a directory")] {
+        let output = oarlock(["bootstrap", "--dir"]).arg(dir.join(name)).output().unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success() && said.contains(problem), "{said}");
+        assert!(said.trim_end().ends_with("as in `oarlock serve --dir`"), "{said}");
+    }
+}
+
+#[test]
 fn a_second_site_shares_keys_and_edits_but_counts_only_its_own_machines() {
     let root = tempfile::tempdir().unwrap();
     let [first, second] = ["first", "second"].map(|name| root.path().join(name));
