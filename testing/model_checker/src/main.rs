@@ -18,6 +18,17 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    if arguments.iter().any(|argument| matches!(*argument, "--help" | "-h")) {
+        println!("{USAGE}");
+        return ExitCode::SUCCESS;
+    }
+    // Otherwise the check would pass, and appear to have missed the bug.
+    if !cfg!(feature = "mistakes") && std::env::var_os("OARLOCK_MISTAKE").is_some() {
+        return usage_error(
+            "OARLOCK_MISTAKE is set, but this build has no planted bugs: build with --features mistakes",
+        );
+    }
+
     match arguments[..] {
         ["quick", ref names @ ..] => run(scenarios::quick(), names),
         ["full", ref names @ ..] => run(scenarios::full(), names),
