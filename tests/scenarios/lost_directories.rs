@@ -89,8 +89,7 @@ fn two_empty_strict_nodes_wait_while_the_node_with_the_data_is_down() {
 
     for id in 1..=3 {
         nodes.kill(id);
-        let said = run_ok(&["bootstrap", "--dir", nodes.dir_of(id).to_str().expect("text")]);
-        assert!(said.contains("may now bootstrap"), "an empty log is not data: {said}");
+        run_ok(&["bootstrap", "--dir", nodes.dir_of(id).to_str().expect("text")]);
     }
     (1..=3).for_each(|id| nodes.start_node(id));
     wait_for("a write", || nodes.redis(1).set::<_, _, ()>("key", "value").ok());

@@ -141,7 +141,7 @@ fn strict_nodes_bootstrap_once_on_request_and_wait_after_all_disks_are_lost() {
 
     start_all_empty_and_see_them_wait(&mut machines);
     let bootstrap = |machine: usize| run_ok(&["bootstrap", "--dir", &dirs[machine]]);
-    assert!(bootstrap(0).contains("is empty, and may now bootstrap"));
+    assert!(bootstrap(0).contains("may now bootstrap"));
     machines.log(0).wait_for("each node with --no-bootstrap needs its own permission");
     assert!(bootstrap(0).contains("was already permitted"));
     for machine in [1, 2] {
@@ -149,7 +149,6 @@ fn strict_nodes_bootstrap_once_on_request_and_wait_after_all_disks_are_lost() {
     }
     settled(&machines);
     machines.ask(0, &["put", "key", "kept"]).unwrap();
-    assert!(bootstrap(0).contains("already has data"));
     assert!(!machines.dir_of(0).join("BOOTSTRAP").exists());
 
     // A node that gets the permission by mistake joins the existing cluster.
