@@ -163,6 +163,26 @@ const REPLACING: Scenario = Scenario {
     ..SHRINKING
 };
 
+/// A command before the joint configuration can be committed while that configuration is not.
+const CHANGE_BEHIND_COMMAND: Scenario = Scenario {
+    name: "joint-commands",
+    entries: 5,
+    snapshots: &[],
+    has_commands: true,
+    changes: &[MembershipChange { add: &[], remove: &[2, 3] }],
+    goals: &[Goal::VoterRemoved, Goal::ElectedInJointConsensus],
+    ..SHRINKING
+};
+
+/// A follower installs a snapshot while its log has a later configuration.
+const SNAPSHOT_BEFORE_CHANGE: Scenario = Scenario {
+    name: "joint-snapshots",
+    entries: 3,
+    delayed: 0,
+    changes: &[MembershipChange { add: &[], remove: &[3] }],
+    ..LATE_SNAPSHOTS
+};
+
 /// Two leaders make different changes. With four voters, their majorities need not overlap.
 const RIVAL_CHANGES: Scenario = Scenario {
     name: "joint-rivals",
@@ -264,6 +284,8 @@ pub fn quick() -> Vec<Scenario> {
         LATE_SNAPSHOTS,
         SHRINKING,
         REPLACING,
+        CHANGE_BEHIND_COMMAND,
+        SNAPSHOT_BEFORE_CHANGE,
         RIVAL_CHANGES,
         READS,
         LATE_READ_ROUNDS,
@@ -293,6 +315,8 @@ pub fn full() -> Vec<Scenario> {
         Scenario { entries: 3, ..LATE_SNAPSHOTS },
         Scenario { terms: 3, entries: 5, crashes: 1, ..SHRINKING },
         Scenario { terms: 3, entries: 6, slow_disks: &[1], ..REPLACING },
+        Scenario { crashes: 1, ..CHANGE_BEHIND_COMMAND },
+        Scenario { delayed: 1, ..SNAPSHOT_BEFORE_CHANGE },
         Scenario { terms: 3, entries: 4, timeouts: &[1, 2], ..RIVAL_CHANGES },
         Scenario { timeouts: ALL, reads: 2, ..READS },
         Scenario { entries: 3, has_commands: true, ..LATE_READ_ROUNDS },
