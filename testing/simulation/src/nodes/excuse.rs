@@ -19,7 +19,7 @@ pub(super) enum Excuse {
     Overload,
     TakenPermission,
     KilledClient,
-    /// The disks of a majority are full.
+    /// Full disks leave no majority of reachable voters with free space.
     FullDisks,
 }
 

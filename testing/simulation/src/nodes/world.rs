@@ -88,6 +88,19 @@ pub(super) enum Outage {
 }
 
 impl Fault {
+    /// Whether a leader may get no replies from one of its followers during this fault.
+    pub(super) fn silences_a_node(self) -> bool {
+        !matches!(
+            self,
+            Self::FullDisk(_)
+                | Self::SlowDisk(_)
+                | Self::RemovedGuest
+                | Self::Overload(_)
+                | Self::WrongClock(_)
+                | Self::BucketOutage(_)
+        )
+    }
+
     /// Whether this fault can delay `node`, either by keeping its threads from running or by keeping its packets from
     /// reaching its clients.
     pub(super) fn delays(self, node: Host) -> bool {

@@ -84,10 +84,12 @@ pub(super) fn run(world: &'static World) {
 fn excuse_for(world: &World, write: &Write, read_at: Duration) -> Option<Excuse> {
     let faults = world.faults_during(write.sent_at..read_at);
     let full_disks = faults.iter().filter(|fault| matches!(fault, Fault::FullDisk(_))).count();
+    // A leader counts a voter that does not reply like one whose disk is full.
+    let silent_nodes = faults.iter().filter(|fault| fault.silences_a_node()).count();
     if world.plan.may_congest_links() {
         Some(Excuse::SlowNetwork)
     } else {
-        (full_disks > 1).then_some(Excuse::FullDisks)
+        (full_disks > 0 && full_disks + silent_nodes > 1).then_some(Excuse::FullDisks)
     }
 }
 
