@@ -68,7 +68,7 @@ impl Hash for WriteStep {
             // The entries in `Install` are only there to be dropped outside the lock.
             Self::Abandon | Self::Install(_) => {}
             Self::Compact(staged) => {
-                (Hashed(&staged.meta), Self::staged_content(staged)).hash(state)
+                (Hashed(&staged.meta), Self::staged_content(staged)).hash(state);
             }
             Self::SetStorageId(storage_id) => storage_id.hash(state),
         }

@@ -127,7 +127,9 @@ impl Rules {
                     check.until = now;
                 }
                 if let Role::Leader { progress } = &mut self.role {
-                    progress.values_mut().for_each(|follower| follower.last_contact -= silence);
+                    for follower in progress.values_mut() {
+                        follower.last_contact -= silence;
+                    }
                 }
                 self.election_timer.deadline = now;
             }

@@ -1,7 +1,7 @@
 //! Discovery at a node with an empty directory: it polls the listed nodes in rounds until it has a cluster id and a
 //! node id.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use oarlock_storage::BootstrapPermit;
@@ -160,15 +160,7 @@ impl Newcomer<'_> {
                 "the node at {address} knows of an existing cluster, but no listed node of that cluster is \
                  reachable. Start the nodes that have their directories. {start_over}"
             ),
-            Obstacle::Clusters(clusters) => {
-                let each =
-                    clusters.iter().map(|(id, address)| format!("{address} of cluster {id}"));
-                let each = each.collect::<Vec<_>>().join(", ");
-                format!(
-                    "the listed nodes belong to different clusters: {each}. List the nodes of only one cluster. If \
-                     one node was restored, stop the others and empty their directories"
-                )
-            }
+            Obstacle::Clusters(clusters) => explain_several_clusters(clusters),
             Obstacle::NoLeader(cluster) => format!(
                 "cluster {cluster} exists, but no leader that runs with --members answers. {}Start a \
                  majority of its nodes with their directories. {recover}",
@@ -192,4 +184,14 @@ impl Newcomer<'_> {
             |at: &String| format!("No answer from {at}: {}. ", self.report_client.diagnose(at));
         addresses.into_iter().map(sentence).collect()
     }
+}
+
+/// `clusters` has the id of each cluster, with the address of one of its nodes.
+fn explain_several_clusters(clusters: &BTreeMap<u64, String>) -> String {
+    let each = clusters.iter().map(|(id, address)| format!("{address} of cluster {id}"));
+    let each = each.collect::<Vec<_>>().join(", ");
+    format!(
+        "the listed nodes belong to different clusters: {each}. List the nodes of only one cluster. If one node was \
+         restored, stop the others and empty their directories"
+    )
 }

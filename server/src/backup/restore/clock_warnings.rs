@@ -6,7 +6,9 @@
 //! proves that the target time is ambiguous are in `clock_steps`, and fail the restore.
 
 use oarlock_kvserver::Stamp;
+use oarlock_kvserver::sharding::Maintenance;
 use oarlock_shards::GroupId;
+use oarlock_storage::Entry;
 
 use super::clock_steps::{ClockStep, DISORDER_SECONDS_MAX};
 use super::until::Moment;
@@ -25,11 +27,21 @@ struct Jump {
 
 /// The jumps in one log up to a target time, except those that a step back has undone.
 #[derive(Debug, Default)]
-pub(super) struct Jumps(Vec<Jump>);
+pub(super) struct Jumps {
+    found: Vec<Jump>,
+    last_stamp: Option<Stamp>,
+}
 
 impl Jumps {
-    /// Examines the timestamp `next` of entry `index`, which follows the timestamp `last`.
-    pub(super) fn observe(&mut self, target: Moment, last: Stamp, index: u64, next: Stamp) {
+    /// Compares the timestamp `next` of `entry` with the previous one.
+    pub(super) fn observe(&mut self, target: Moment, entry: &Entry, next: Stamp) {
+        // A request that is logged in pieces does not count, because it is timestamped long before its last piece.
+        if Maintenance::is_in(&entry.data) {
+            return;
+        }
+        let Some(last) = self.last_stamp.replace(next) else { return };
+
+        let index = entry.id.index;
         let may_be_outage = last.term != next.term;
         let elapsed = if may_be_outage { 0 } else { next.monotonic.saturating_sub(last.monotonic) };
         let from = Moment(last.wall.saturating_add(elapsed));
@@ -37,7 +49,7 @@ impl Jumps {
 
         if to.plus_seconds(DISORDER_SECONDS_MAX) < from {
             let size = from.0.saturating_sub(to.0);
-            self.0.pop_if(|jump| {
+            self.found.pop_if(|jump| {
                 let corrected = Moment(jump.step.to.0.saturating_sub(size));
                 corrected <= jump.step.from.plus_seconds(DISORDER_SECONDS_MAX)
             });
@@ -49,7 +61,7 @@ impl Jumps {
         let seconds_max =
             if is_earlier_election { ELECTION_SECONDS_MAX } else { DISORDER_SECONDS_MAX };
         if from <= target && from.plus_seconds(seconds_max) < to {
-            self.0.push(Jump { step: ClockStep { index, from, to }, may_be_outage });
+            self.found.push(Jump { step: ClockStep { index, from, to }, may_be_outage });
         }
     }
 }
@@ -64,7 +76,7 @@ pub(super) fn describe_jumps<'a>(
     let mut warnings = Vec::new();
     for (group, jumps) in logs {
         let earlier_groups = reported.len();
-        for &Jump { step, may_be_outage } in &jumps.0 {
+        for &Jump { step, may_be_outage } in &jumps.found {
             let ClockStep { index, from, to } = step;
             if reported[..earlier_groups].iter().any(|it| it.from < to && from < it.to) {
                 continue;

@@ -102,7 +102,6 @@ pub(super) fn scan(
     let mut end_with_skew = None;
     let mut flushes = Vec::new();
     let mut reader = RequestReader::default();
-    let mut last_stamp = None;
 
     for entry in entries {
         let request = reader.read(&entry);
@@ -111,12 +110,8 @@ pub(super) fn scan(
         let link = request.as_ref().and_then(dependency_of);
         found.first_time = found.first_time.or(time);
 
-        // A request that is logged in pieces does not count, because it is timestamped long before its last piece.
-        if let (Goal::Time(target), Some(stamp)) = (goal, stamp)
-            && !Maintenance::is_in(&entry.data)
-            && let Some(last) = last_stamp.replace(stamp)
-        {
-            found.jumps.observe(target, last, entry.id.index, stamp);
+        if let (Goal::Time(target), Some(stamp)) = (goal, stamp) {
+            found.jumps.observe(target, &entry, stamp);
         }
 
         let target = goal.moment().filter(|_| entry.id.index >= trusted_from);
