@@ -1,7 +1,7 @@
 //! A gateway splits multi-key reads and deletes whose keys are in several hash slots.
 
 use std::sync::{Arc, Mutex};
-use std::thread::{self, sleep};
+use std::thread::sleep;
 use std::time::Duration;
 
 use oarlock_processes::{Proxy, Route, free_addr};
@@ -9,7 +9,7 @@ use redis::{Commands as _, Value};
 
 use crate::support::commands::{execute, query, run_at};
 use crate::support::gateway::{Gateway, addrs_of};
-use crate::support::processes::{Nodes, info_number};
+use crate::support::processes::Nodes;
 
 /// Three nodes with this many groups, and a gateway.
 fn cluster_of(groups: usize) -> (Nodes, Gateway) {
@@ -122,42 +122,4 @@ fn an_mget_of_100_keys_sends_one_request_to_each_of_four_groups() {
 
     let sent = streams.lock().unwrap().concat();
     assert_eq!(sent.split("Gateway.Call").filter(|call| call.contains("MGET")).count(), 4);
-}
-
-#[virtual_time::test]
-fn the_replies_that_split_commands_gather_count_against_the_memory_for_clients() {
-    // The gateway has 16 MiB for its clients. Each reply fits, but together they have 288 MiB.
-    const CLIENTS: usize = 24;
-    const KEYS: usize = 12;
-    const VALUE_BYTES: usize = 1 << 20;
-    let (nodes, _) = cluster_of(2);
-    let gateway = Gateway::to(&nodes, "--memory 64M");
-    let mut admin = gateway.redis();
-    let keys: Vec<_> = (0..KEYS).map(|nth| format!("key{nth}")).collect();
-    for key in &keys {
-        execute(&mut admin, &format!("SETRANGE {key} {} x", VALUE_BYTES - 1));
-    }
-    let mut resident = || info_number(&mut admin, "used_memory_rss").unwrap();
-    let resident_before = resident();
-
-    let mut resident_max = resident_before;
-    thread::scope(|scope| {
-        let readers = [(); CLIENTS].map(|()| {
-            let (mut client, keys) = (gateway.redis(), &keys);
-            // A client may be evicted, but it never gets a part of its values.
-            scope.spawn(move || {
-                if let Ok(values) = client.mget::<_, Vec<String>>(keys) {
-                    assert_eq!(values.concat().len(), KEYS * VALUE_BYTES);
-                }
-            })
-        });
-        while !readers.iter().all(thread::ScopedJoinHandle::is_finished) {
-            resident_max = resident_max.max(resident());
-            sleep(Duration::from_millis(1));
-        }
-    });
-
-    let growth_mib = (resident_max - resident_before) >> 20;
-    assert!(growth_mib < 64, "the gateway's memory has grown by {growth_mib} MiB");
-    assert_eq!(gateway.redis().mget::<_, Vec<String>>(&keys).unwrap().len(), KEYS);
 }

@@ -256,6 +256,20 @@ mod tests {
     }
 
     #[test]
+    fn the_replies_of_parts_count_as_memory_until_their_command_is_complete() {
+        let words = ["mget", "a", "b"].into_iter().map(Bytes::from).collect();
+        let op = Op::Command { db: 0, protocol: Protocol::Resp3, writes: false, words };
+        let mut commands = SplitCommands::default();
+        commands.push(SplitCommand::new("mget", &op, MEMORY_BYTES).unwrap().0);
+
+        let reply = "*1\r\n$5\r\nvalue\r\n";
+        for expected_bytes in [reply.len(), 0] {
+            commands.record(Ok(&Answer::Reply(reply.into())), &SizeLimits::FLOOR);
+            assert_eq!(commands.gathered_bytes(), expected_bytes);
+        }
+    }
+
+    #[test]
     fn a_delete_that_has_failed_in_part_never_claims_that_nothing_was_executed() {
         let (down, unknown) = ("-CLUSTERDOWN no leader\r\n", "-UNKNOWNRESULT no reply\r\n");
         for (line, replies, code) in [
