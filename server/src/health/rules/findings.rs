@@ -121,8 +121,6 @@ fn faults_of_member(
         State::Dead | State::Lost | State::Missing if view.is_apart(member.node) => None,
         State::Dead => Some(Kind::DeadNode),
         State::Lost if is_diverged => None,
-        // Nothing shows that there ever was data to lose. The finding for the group reports the empty nodes.
-        State::Lost | State::Missing if group.leader.is_none() && are_all_empty(view) => None,
         State::Lost | State::Missing if has_lost_all => Some(Kind::LostNode),
         State::Lost => Some(Kind::LostGroup),
         State::Missing if is_informed => Some(Kind::MissingGroup),
@@ -142,11 +140,6 @@ fn faults_of_member(
     [by_state, damage, is_slow.then_some(Kind::SlowDisk)].into_iter().flatten()
 }
 
-/// Whether no reachable node has a log entry. A new cluster and one that has lost its disks both look like this.
-fn are_all_empty(view: &ClusterView) -> bool {
-    view.statuses(FIRST).all(|status| status.last_index == 0)
-}
-
 /// One kind of fault, and the groups that it affects.
 struct Fault<'a> {
     view: &'a ClusterView,
@@ -163,7 +156,7 @@ impl Fault<'_> {
     /// node's own Raft status instead.
     fn empty_nodes_finding(&self, kind: Kind) -> Option<Finding> {
         let statuses = || self.view.statuses(FIRST);
-        if kind != Kind::LostMajority || !are_all_empty(self.view) {
+        if kind != Kind::LostMajority || statuses().any(|status| status.last_index > 0) {
             return None;
         }
 

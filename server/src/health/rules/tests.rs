@@ -154,27 +154,6 @@ fn a_member_that_lost_its_data_is_ready_for_clients_but_is_not_a_healthy_voter()
 }
 
 #[test]
-fn empty_nodes_are_reported_as_lost_only_if_another_node_has_data() {
-    let mut view = cluster(&[&[1, 2, 3]]);
-    for node in 1..=3 {
-        let status = member(&mut view, node, 1);
-        status.role = NodeRole::Follower;
-        status.leader = None;
-        status.last_index = 0;
-        status.trouble = Some("waits".to_owned());
-    }
-    assert_eq!(kinds(&view), [(Kind::LostMajority, None)]);
-    assert!(!assess(&view).serves_all_keys());
-
-    member(&mut view, 1, 1).last_index = 100;
-    member(&mut view, 1, 1).trouble = None;
-    assert_eq!(
-        kinds(&view),
-        [(Kind::LostMajority, None), (Kind::LostNode, Some(2)), (Kind::LostNode, Some(3))]
-    );
-}
-
-#[test]
 fn nodes_stay_ready_while_one_of_two_groups_has_lost_its_majority() {
     let mut view = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
     view.nodes.insert(2, Contact::Silent(LONG));
