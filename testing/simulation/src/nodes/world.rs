@@ -88,17 +88,9 @@ pub(super) enum Outage {
 }
 
 impl Fault {
-    /// Whether a leader may get no replies from one of its followers during this fault.
-    pub(super) fn silences_a_node(self) -> bool {
-        !matches!(
-            self,
-            Self::FullDisk(_)
-                | Self::SlowDisk(_)
-                | Self::RemovedGuest
-                | Self::Overload(_)
-                | Self::WrongClock(_)
-                | Self::BucketOutage(_)
-        )
+    /// Whether `node` may be unable to reply to a leader during this fault.
+    pub(super) fn silences(self, node: Host) -> bool {
+        self.ends(node) || matches!(self, Self::Pause(it) | Self::Isolation(it) if it == node)
     }
 
     /// Whether this fault can delay `node`, either by keeping its threads from running or by keeping its packets from

@@ -16,6 +16,7 @@ use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 use crate::nodes::client::{Client, Clients, Outcome, TAGS};
 use crate::nodes::excuse::Excuse;
+use crate::nodes::features::Feature;
 use crate::nodes::world::{Fault, Phase, World, name_of, time_to_beat};
 
 /// The number of writing clients at each node. With this many, some writes queue in the node behind earlier requests.
@@ -83,13 +84,17 @@ pub(super) fn run(world: &'static World) {
 /// write to take effect after that read. Another client's long-running command is not such an exception.
 fn excuse_for(world: &World, write: &Write, read_at: Duration) -> Option<Excuse> {
     let faults = world.faults_during(write.sent_at..read_at);
-    let full_disks = faults.iter().filter(|fault| matches!(fault, Fault::FullDisk(_))).count();
+    let is_full = |node: Host| faults.contains(&Fault::FullDisk(node));
     // A leader counts a voter that does not reply like one whose disk is full.
-    let silent_nodes = faults.iter().filter(|fault| fault.silences_a_node()).count();
+    let cannot_store = |node: Host| is_full(node) || faults.iter().any(|it| it.silences(node));
+    let nodes = || world.plan.nodes.iter().copied();
+    let voters = if world.plan.has(Feature::LimitedReplicas) { 3 } else { nodes().count() };
+    let lacks_majority = 2 * nodes().filter(|node| cannot_store(*node)).count() >= voters;
+
     if world.plan.may_congest_links() {
         Some(Excuse::SlowNetwork)
     } else {
-        (full_disks > 0 && full_disks + silent_nodes > 1).then_some(Excuse::FullDisks)
+        (nodes().any(is_full) && lacks_majority).then_some(Excuse::FullDisks)
     }
 }
 
