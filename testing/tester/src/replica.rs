@@ -170,6 +170,10 @@ impl StateMachine for Replica {
         self.stated_index
     }
 
+    fn set_history_id(&mut self, history_id: u64) {
+        self.machine.get_mut().set_history_id(history_id);
+    }
+
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
         self.machine.get_mut().freeze(current, room)
     }

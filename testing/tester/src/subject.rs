@@ -105,6 +105,7 @@ pub(crate) trait Machine: Send {
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>>;
     fn published(&mut self, snapshot: &Snapshot);
     fn set_replaying(&mut self, replaying: bool);
+    fn set_history_id(&mut self, history_id: u64);
     fn applied_index(&self) -> Option<Index>;
 }
 
@@ -281,6 +282,10 @@ impl<M: StateMachine<Output: Debug> + Debug> Machine for Instance<M> {
 
     fn set_replaying(&mut self, replaying: bool) {
         guard("`set_replaying`", || self.machine.set_replaying(replaying));
+    }
+
+    fn set_history_id(&mut self, history_id: u64) {
+        guard("`set_history_id`", || self.machine.set_history_id(history_id));
     }
 
     fn applied_index(&self) -> Option<Index> {
