@@ -34,9 +34,9 @@ pub enum OpenError {
     },
     /// The state machine refused the snapshot, cannot decode the first command after it, or has a database that cannot
     /// be used with this log.
-    #[error("{}: {source}", failed_restore(*.last_included))]
+    #[error("the state machine cannot restore the data on disk at entry {last_included}: {source}")]
     Restore {
-        /// The snapshot's last entry, or that command. Its index is 0 if the database is at fault.
+        /// The snapshot's last entry, or that command. If the database is at fault, the log's last entry.
         last_included: EntryId,
         /// The state machine's error.
         source: RestoreError,
@@ -189,13 +189,6 @@ impl SnapshotError {
             other => Self::Storage(other),
         }
     }
-}
-
-fn failed_restore(at: EntryId) -> String {
-    if at.index == 0 {
-        return "the state machine's database cannot be used".to_owned();
-    }
-    format!("the state machine cannot restore the data on disk at entry {at}")
 }
 
 fn at_entry(id: Option<EntryId>) -> String {

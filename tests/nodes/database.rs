@@ -130,7 +130,7 @@ fn a_database_of_an_earlier_bootstrap_with_the_same_members_is_refused() {
     drop(node);
 
     let error = start(dir.path(), "log", "old-db").unwrap_err().to_string();
-    assert!(error.starts_with("the state machine's database cannot be used"), "{error}");
+    assert!(error.contains("its database has applied"), "{error}");
     assert!(error.contains("has applied entries of history"), "{error}");
     assert_eq!(balance(&start(dir.path(), "log", "db").unwrap()), 10);
 }

@@ -59,7 +59,7 @@ impl<M: StateMachine> AppliedState<M> {
         let fork = applied_max_at_fork(&recovered.entries, recovered.hard_state.current_term);
         let kept = check_history(&machine, recovered)
             .and_then(|()| kept_index(&machine, last.index, fork))
-            .map_err(|source| OpenError::Restore { last_included: EntryId::default(), source })?;
+            .map_err(|source| OpenError::Restore { last_included: last, source })?;
         if let Some(snapshot) = &recovered.snapshot {
             announce_history(&mut machine, &snapshot.meta.configuration);
         }
@@ -291,7 +291,7 @@ fn check_history<M: StateMachine>(machine: &M, recovered: &Recovered) -> Result<
         None => "records no complete bootstrap".to_owned(),
     };
     Err(RestoreError(format!(
-        "it has applied entries of history {stored}, but not from this log, which {of_log}. Every bootstrap, restore \
+        "its database has applied entries of history {stored}, but not from this log, which {of_log}. Every bootstrap, restore \
          and recovery of a cluster begins a new history; {FOREIGN_DATABASE_ADVICE}"
     )))
 }
@@ -314,11 +314,11 @@ fn kept_index<M: StateMachine>(
              the state".to_owned(),
         )),
         Some(kept) if kept > last => Err(RestoreError(format!(
-            "it has applied entry {kept}, but not from this log, which ends at entry {last}; \
+            "its database has applied entry {kept}, but not from this log, which ends at entry {last}; \
              {FOREIGN_DATABASE_ADVICE}"
         ))),
         Some(kept) if fork.is_some_and(|applied_max| kept > applied_max) => Err(RestoreError(format!(
-            "it has applied entry {kept}, but not from this log, which was restored or recovered and has not been \
+            "its database has applied entry {kept}, but not from this log, which was restored or recovered and has not been \
              used since; start with an empty database, which the node then fills"
         ))),
         kept => Ok(kept.unwrap_or(0)),

@@ -153,7 +153,8 @@ pub trait StateMachine: Send + 'static {
     ///
     /// The id is the same on all peers of a cluster. Every bootstrap, restore and recovery chooses a
     /// new random one. Clusters that Oarlock 0.1 created have the id 0, which may be announced only
-    /// after their older commands.
+    /// after their older commands. There is no id, and no call, if the peers do not use storage ids: with
+    /// a `Persister` that keeps the default `directory`, or if `Options::no_op_on_election` is false.
     ///
     /// A machine that persists its own state should remember the id, and store it in every
     /// transaction that stores the applied index. The default does nothing.

@@ -49,13 +49,13 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
         let (cluster, persister, listener) = Site::prepare(site)?.split();
         let cluster_id = listener.identity().cluster_id;
 
-        // Only a start that has accepted the directory and the state machine uses up the permission.
+        // Only a successful start uses up the permission.
         let permit = BootstrapPermit::in_dir(&site.dir);
         options.raft.may_found |= permit.is_granted();
         let mut node = Self::open(site.id, cluster, Box::new(persister), machine, options)?;
-        permit.take()?;
         node.cluster_id = Some(cluster_id);
         node.server = Some(listener.serve(node.service())?);
+        permit.take()?;
         Ok(node)
     }
 
