@@ -2,8 +2,10 @@
 
 use std::process::Command;
 
+/// Runs `oarlock-check`, which cargo puts next to the folder of the test executables.
 fn checker(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock-check"));
+    let test = std::env::current_exe().unwrap();
+    let mut command = Command::new(test.parent().unwrap().with_file_name("oarlock-check"));
     command.args(arguments);
     command
 }
