@@ -190,6 +190,11 @@ impl File {
         result.map_err(|error| io_error("write", &self.path, error))
     }
 
+    /// See [`FsFile::allocate`].
+    pub(crate) fn allocate(&self, len: u64) -> Result<(), StorageError> {
+        self.file.allocate(len).map_err(|error| io_error("allocate", &self.path, error))
+    }
+
     /// Writes `bytes` and makes them durable.
     pub(crate) fn write_synced(&self, bytes: &[u8], offset: u64) -> Result<(), StorageError> {
         self.write_at(bytes, offset)?;

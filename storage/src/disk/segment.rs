@@ -134,6 +134,13 @@ impl Segment {
         self.end.at * 2 > self.file_bytes
     }
 
+    /// How many more bytes can be appended before the spare segments should be ready. The log writer
+    /// waits for a spare once the segment is nearly full, so they are due a sixteenth of the segment
+    /// earlier.
+    pub(crate) fn bytes_until_spares_are_due(&self) -> u64 {
+        (self.file_bytes / 16 * 13).saturating_sub(self.end.at)
+    }
+
     /// Whether a batch of `len` bytes would leave less than an eighth of the segment.
     pub(crate) fn would_be_nearly_full(&self, len: usize) -> bool {
         self.file_bytes.saturating_sub(self.end.at + len as u64) < self.file_bytes / 8

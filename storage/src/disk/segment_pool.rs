@@ -7,6 +7,21 @@
 //! that a leader can reject new writes before the log runs out of space. The thread retries the
 //! spare every half second.
 //!
+//! # Pacing
+//!
+//! Writing a whole spare at once would delay the log's syncs. All replicas need their spares at the
+//! same log position, so a majority would not hide that delay. The thread therefore only allocates
+//! a new spare, which reserves its disk space. It then writes the zeros in small steps, as the log
+//! earns *credit* for them with its own writes ([`SegmentPool::pace`]). An idle log causes no work.
+//!
+//! The thread ignores the credit, and writes as fast as it can, in three cases:
+//!
+//! - The log writer waits for the spare.
+//! - The file could not be allocated, so only the zeros can reserve its space.
+//! - The disk was full, and only finished spares prove that it has space again.
+//!
+//! A spare has a temporary name until it becomes a segment, so recovery deletes it, finished or not.
+//!
 //! # Lending space to a snapshot
 //!
 //! Saving a snapshot frees disk space, because old segments can then be deleted, but the snapshot
@@ -34,10 +49,14 @@ use crate::fs::OpenMode;
 /// The number of spares kept ready for a growing log.
 pub(crate) const SPARES_MAX: usize = 2;
 
+/// The thread waits until it has credit for this many bytes of zeros. If the log writes faster than
+/// the thread, the credit accumulates and the steps grow, up to `SYNC_BYTES`.
+const STEP_BYTES: u64 = 64 << 10;
+
 /// How many bytes of a spare are filled with zeros between two syncs. A small amount keeps these
 /// syncs short, so that they do not delay the syncs of the log. While the log writer is waiting for
 /// the spare, only the final sync is made.
-const STEP_BYTES: u64 = 1 << 20;
+const SYNC_BYTES: u64 = 1 << 20;
 
 /// How long to wait before retrying after the disk was full.
 const RETRY_AFTER: Duration = Duration::from_millis(if cfg!(test) { 5 } else { 500 });
@@ -67,8 +86,10 @@ struct State {
     kept: usize,
     /// How many spares have been started. The newest spare has this number in its file name.
     begun: u64,
-    /// Whether an unfinished spare exists.
-    is_filling: bool,
+    /// The progress of the unfinished spare, if one exists.
+    unfinished: Option<Progress>,
+    /// How many bytes of zeros the log's writes have earned, and the thread has not yet written.
+    credit_bytes: u64,
     /// Whether the log writer waits for the unfinished spare.
     is_awaited: bool,
     /// When to retry; set while a wanted spare does not fit on the disk.
@@ -82,9 +103,51 @@ struct State {
     is_stopped: bool,
 }
 
+/// How far the preparation of a spare has come.
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    /// Whether the disk space for the whole file is reserved.
+    is_allocated: bool,
+    zeroed_bytes: u64,
+}
+
+/// The thread's next piece of work.
+#[derive(Clone, Copy)]
+struct Step {
+    /// The number in the spare's file name.
+    number: u64,
+    /// How many bytes of zeros to write, if the file already exists.
+    bytes: u64,
+    is_awaited: bool,
+}
+
 impl State {
     fn missing(&self) -> usize {
         self.wanted.saturating_sub(self.ready.len())
+    }
+
+    /// How many bytes of zeros all wanted spares still need.
+    fn missing_bytes(&self, file_bytes: u64) -> u64 {
+        let zeroed_bytes = self.unfinished.unwrap_or_default().zeroed_bytes;
+        (self.missing() as u64 * file_bytes).saturating_sub(zeroed_bytes)
+    }
+
+    /// How many bytes of zeros the thread should write next. Zero means that it has nothing to do
+    /// until the log asks for a spare or earns more credit.
+    fn step_bytes(&self, file_bytes: u64) -> u64 {
+        if self.missing() == 0 {
+            return 0;
+        }
+
+        let Progress { is_allocated, zeroed_bytes } = self.unfinished.unwrap_or_default();
+        let bytes_max = (file_bytes - zeroed_bytes).min(SYNC_BYTES - zeroed_bytes % SYNC_BYTES);
+        let blocks_log = self.is_awaited && self.ready.is_empty();
+        let is_urgent = blocks_log || !is_allocated || self.retry_at.is_some();
+        if is_urgent || self.credit_bytes >= bytes_max {
+            bytes_max
+        } else {
+            self.credit_bytes - self.credit_bytes % STEP_BYTES
+        }
     }
 
     /// Removes and returns the ready spares that may be deleted to free space for a snapshot: all
@@ -102,7 +165,7 @@ impl State {
     fn stop_making(&mut self) {
         self.wanted = self.ready.len();
         self.retry_at = None;
-        self.is_filling = false;
+        self.unfinished = None;
     }
 }
 
@@ -114,20 +177,40 @@ impl SegmentPool {
         Self { shared: Arc::new(Shared { files, file_bytes, state, changed }), thread: None }
     }
 
-    /// Asks for `count` spares in total, including the ready ones. Does not wait.
+    /// Asks for `count` spares in total, including the ready ones. Does not wait. The spares are
+    /// filled with zeros as [`pace`](Self::pace) permits, or when the log waits for them.
     pub(crate) fn prepare(&mut self, count: usize) {
         assert!(count <= SPARES_MAX, "{count} segments are more than are kept ready");
         let mut state = self.shared.state.lock();
-        if state.is_stopped {
+        if state.is_stopped || count <= state.wanted {
             return;
         }
 
-        state.wanted = state.wanted.max(count);
-        let is_missing = state.missing() > 0;
+        state.wanted = count;
         drop(state);
-        if is_missing {
+        self.shared.changed.notify_all();
+        self.start_thread();
+    }
+
+    /// Records that the log has written `logged_bytes`, and that all wanted spares should be ready
+    /// when it has written another `left_bytes`. The missing zeros are spread evenly over that
+    /// distance.
+    pub(crate) fn pace(&self, logged_bytes: u64, left_bytes: u64) {
+        let file_bytes = self.shared.file_bytes;
+        let mut state = self.shared.state.lock();
+        let was_idle = state.step_bytes(file_bytes) == 0;
+
+        let missing_bytes = state.missing_bytes(file_bytes);
+        let unearned_bytes = missing_bytes.saturating_sub(state.credit_bytes);
+        let distance_bytes = (logged_bytes + left_bytes).max(1);
+        let deferred_bytes =
+            u128::from(unearned_bytes) * u128::from(left_bytes) / u128::from(distance_bytes);
+        state.credit_bytes = missing_bytes - deferred_bytes as u64;
+
+        let has_work = state.step_bytes(file_bytes) > 0;
+        drop(state);
+        if was_idle && has_work {
             self.shared.changed.notify_all();
-            self.start_thread();
         }
     }
 
@@ -166,11 +249,11 @@ impl SegmentPool {
         self.shared.state.lock().retry_at.is_some()
     }
 
-    /// Whether all wanted spares are ready, or the disk is known to be full.
+    /// Whether the thread has done all work that is due, or the disk is known to be full.
     #[cfg(test)]
     pub(crate) fn is_settled(&self) -> bool {
         let state = self.shared.state.lock();
-        state.missing() == 0 || state.retry_at.is_some()
+        state.step_bytes(self.shared.file_bytes) == 0 || state.retry_at.is_some()
     }
 
     /// Sets how many ready spares must not be lent.
@@ -209,8 +292,7 @@ impl Drop for SegmentPool {
 /// A spare that is being filled with zeros.
 struct UnfinishedSpare {
     blank: ZeroedFile,
-    /// The number of bytes filled so far.
-    at: u64,
+    progress: Progress,
 }
 
 /// Releases all waiters when the thread ends, even by a panic.
@@ -235,17 +317,19 @@ impl Shared {
         // once. `retry_at` cannot serve as this flag, because a loan sets it too, and a snapshot
         // that does not fit takes a loan on every attempt.
         let mut has_warned = false;
-        while let Some(number) = self.wait_until_wanted(&mut filling) {
-            let made = self.fill(&mut filling, number);
+        while let Some(step) = self.wait_for_step(&mut filling) {
+            let written_bytes = if filling.is_some() { step.bytes } else { 0 };
+            let made = self.perform(step, &mut filling);
             let is_full = made.as_ref().is_err_and(StorageError::is_out_of_space);
             if made.is_err() && !is_full {
                 self.discard(&mut filling);
             }
             let mut state = self.state.lock();
+            state.unfinished = filling.as_ref().map(|spare| spare.progress);
+            state.credit_bytes = state.credit_bytes.saturating_sub(written_bytes);
             match made {
                 Ok(Some(made)) => {
                     state.ready.push_back(made);
-                    state.is_filling = false;
                     if state.missing() == 0 {
                         state.retry_at = None;
                         if mem::take(&mut has_warned) {
@@ -253,7 +337,6 @@ impl Shared {
                         }
                     }
                 }
-                // The pool is stopping, or the space is lent. `wait_until_wanted` handles both.
                 Ok(None) => {}
                 Err(error) if is_full => {
                     if !mem::replace(&mut has_warned, true) {
@@ -263,7 +346,6 @@ impl Shared {
                         );
                     }
                     state.retry_at = Some(now() + RETRY_AFTER);
-                    state.is_filling = filling.is_some();
                 }
                 Err(error) => {
                     log::warn!("cannot preallocate a log segment: {error}");
@@ -284,71 +366,74 @@ impl Shared {
         }
     }
 
-    /// Continues to fill the unfinished spare with zeros, or starts a new spare with the given
-    /// `number`. Returns `None` if the work is interrupted, because a snapshot has borrowed the
-    /// space or the pool is stopping.
+    /// Creates and allocates a new spare, or writes more zeros to the unfinished one. Returns the
+    /// spare if that has finished it.
     ///
     /// If a write runs out of space, the zeros written so far are kept, so that a retry has little
     /// to write. If a sync fails, the file is discarded, because a later sync would not guarantee
     /// that the zeros are on disk.
-    fn fill(
+    fn perform(
         &self,
+        step: Step,
         filling: &mut Option<UnfinishedSpare>,
-        number: u64,
     ) -> Result<Option<ZeroedFile>, StorageError> {
-        let file_bytes = self.file_bytes;
-        if filling.is_none() {
-            let name = format!("spare-{number}.tmp");
-            let file = self.files.open(&name, OpenMode::CreateLog)?;
-            *filling =
-                Some(UnfinishedSpare { blank: ZeroedFile { name, file, file_bytes }, at: 0 });
-        }
+        let Some(UnfinishedSpare { blank, progress }) = filling.as_mut() else {
+            *filling = Some(self.begin(step.number)?);
+            return Ok(None);
+        };
 
-        let UnfinishedSpare { blank, at } = filling.as_mut().expect("the spare was started above");
-        while *at < file_bytes {
-            let state = self.state.lock();
-            let is_unwanted = state.is_stopped || state.loans > 0;
-            let is_awaited = state.is_awaited;
-            drop(state);
-            if is_unwanted {
-                return Ok(None);
-            }
-            let to = file_bytes.min(*at + STEP_BYTES);
-            zero(&blank.file, *at, to)?;
-            *at = to;
-            if (to == file_bytes || !is_awaited)
-                && let Err(error) = blank.file.sync()
-            {
-                self.discard(filling);
-                return Err(error);
-            }
+        let end = progress.zeroed_bytes + step.bytes;
+        zero(&blank.file, progress.zeroed_bytes, end)?;
+        progress.zeroed_bytes = end;
+
+        let is_finished = end == self.file_bytes;
+        let needs_sync = is_finished || (end.is_multiple_of(SYNC_BYTES) && !step.is_awaited);
+        if needs_sync && let Err(error) = blank.file.sync() {
+            self.discard(filling);
+            return Err(error);
         }
-        Ok(filling.take().map(|filling| filling.blank))
+        Ok(filling.take_if(|_| is_finished).map(|spare| spare.blank))
     }
 
-    /// Waits until a spare is needed and any retry delay has passed, and returns the number for
-    /// that spare's file name. Returns `None` if the thread should exit. If a snapshot borrows the
-    /// space meanwhile, the unfinished spare is deleted.
-    fn wait_until_wanted(&self, filling: &mut Option<UnfinishedSpare>) -> Option<u64> {
+    /// Creates the file of a spare, and tries to allocate it.
+    fn begin(&self, number: u64) -> Result<UnfinishedSpare, StorageError> {
+        let file_bytes = self.file_bytes;
+        let name = format!("spare-{number}.tmp");
+        let file = self.files.open(&name, OpenMode::CreateLog)?;
+
+        // The reason for a failure does not matter. The zeros are then written immediately, which
+        // works on every file system, and reports a full or failing disk.
+        let is_allocated = file.allocate(file_bytes).is_ok();
+        let progress = Progress { is_allocated, zeroed_bytes: 0 };
+        Ok(UnfinishedSpare { blank: ZeroedFile { name, file, file_bytes }, progress })
+    }
+
+    /// Waits until a step is due and any retry delay has passed. Returns `None` if the thread should
+    /// exit. If a snapshot borrows the space meanwhile, the unfinished spare is deleted.
+    fn wait_for_step(&self, filling: &mut Option<UnfinishedSpare>) -> Option<Step> {
         let mut state = self.state.lock();
         loop {
             if state.is_stopped {
                 return None;
             }
-            if state.loans > 0 && state.is_filling {
+
+            let bytes = state.step_bytes(self.file_bytes);
+            if state.loans > 0 && state.unfinished.is_some() {
                 drop(state);
                 self.discard(filling);
                 state = self.state.lock();
-                state.is_filling = false;
+                state.unfinished = None;
                 self.changed.notify_all();
-            } else if state.loans > 0 || state.missing() == 0 {
+            } else if state.loans > 0 || bytes == 0 {
                 self.changed.wait(&mut state);
             } else if let Some(at) = state.retry_at.filter(|at| now() < *at) {
                 let _ = self.changed.wait_until(&mut state, at);
             } else {
-                state.begun += u64::from(!state.is_filling);
-                state.is_filling = true;
-                return Some(state.begun);
+                if state.unfinished.is_none() {
+                    state.begun += 1;
+                    state.unfinished = Some(Progress::default());
+                }
+                return Some(Step { number: state.begun, bytes, is_awaited: state.is_awaited });
             }
         }
     }
@@ -361,7 +446,10 @@ impl Shared {
             && state.retry_at.is_none()
             && state.loans == 0
         {
-            state.is_awaited = true;
+            if !mem::replace(&mut state.is_awaited, true) {
+                // The thread may be waiting for credit.
+                self.changed.notify_all();
+            }
             self.changed.wait(&mut state);
         }
         state.is_awaited = false;
@@ -400,7 +488,9 @@ impl ReservedSpace {
         state.lending += 1;
         let mut lent = state.take_lendable();
         shared.changed.notify_all();
-        while state.is_filling && !planted("a loan does not wait for the segment in the making") {
+        while state.unfinished.is_some()
+            && !planted("a loan does not wait for the segment in the making")
+        {
             shared.changed.wait(&mut state);
         }
 

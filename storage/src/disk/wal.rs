@@ -84,7 +84,7 @@ impl Wal {
             buffer,
             written_bytes,
         };
-        wal.prepare_ahead();
+        wal.prepare_ahead(0);
         wal
     }
 
@@ -179,19 +179,28 @@ impl Wal {
             })?;
         let number = self.active.end.next_batch;
         let header = BatchHeader { changes, ..BatchHeader::default() };
-        self.written_bytes += self.active.append(buffer, len, header, entries)?;
-        self.prepare_ahead();
+        let logged_bytes = self.active.append(buffer, len, header, entries)?;
+        self.written_bytes += logged_bytes;
+        self.prepare_ahead(logged_bytes);
         Ok(number)
     }
 
     /// Asks the pool for a spare segment once the active segment is half full. Once the active
     /// segment is nearly full, the log is about to need that spare, so the pool is also told not to
     /// delete it to free space for a snapshot.
-    fn prepare_ahead(&mut self) {
-        if self.uses_spares && self.active.is_half_full() {
+    ///
+    /// `logged_bytes` is the size of the batch that was just written, which earns the pool credit
+    /// for writing zeros.
+    fn prepare_ahead(&mut self, logged_bytes: u64) {
+        if !self.uses_spares {
+            return;
+        }
+
+        if self.active.is_half_full() {
             self.pool.prepare(1);
             self.pool.keep(usize::from(self.active.would_be_nearly_full(0)));
         }
+        self.pool.pace(logged_bytes, self.active.bytes_until_spares_are_due());
     }
 
     /// Rotates to the file that `make_room` has prepared.

@@ -117,6 +117,12 @@ pub(crate) trait FsFile: Send + Sync {
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
     /// Writes all of `bytes` at `offset`.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+    /// Extends an empty file to `len` bytes, and reserves their disk space without writing them. Not
+    /// every file system supports this. After a failure, part of the space may be reserved.
+    fn allocate(&self, len: u64) -> io::Result<()> {
+        let _ = len;
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Makes content and length durable.
     fn sync_data(&self) -> io::Result<()>;
     /// Removes the file's write permission. Open handles can still write.

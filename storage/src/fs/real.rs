@@ -155,6 +155,12 @@ impl FsFile for RealFile {
         }
     }
 
+    /// On macOS, `rustix` implements this with `F_PREALLOCATE` and `ftruncate`.
+    #[cfg(any(target_os = "linux", target_os = "macos"))]
+    fn allocate(&self, len: u64) -> io::Result<()> {
+        Ok(rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, len)?)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use super::full::wait_until;
 use super::workload::{Model, Step, perform, random_steps};
 use super::{DIR, open_with, options};
-use crate::Persister;
-use crate::disk::DiskOptions;
 use crate::disk::files::Files;
 use crate::disk::segment_pool::{SPARES_MAX, SegmentPool};
+use crate::disk::{DiskOptions, DiskPersister};
 use crate::fs::simulation::{Fault, SimFs};
+use crate::{Batch, Entry, EntryId, Persister};
 
 #[virtual_time::test]
 fn workloads_come_out_the_same_with_spares() {
@@ -31,6 +31,87 @@ fn workloads_come_out_the_same_with_spares() {
         drop(persister);
         let found = open_with(&fs.after_power_cut(|| false), &options).unwrap().load();
         assert_eq!(Model::of(&found), model, "seed {seed}");
+    }
+}
+
+const SEGMENT_BYTES: u64 = 2 << 20;
+const ENTRY_BYTES: usize = 16 << 10;
+/// Slightly more entries than fit in a segment.
+const SEGMENT_ENTRIES: u64 = SEGMENT_BYTES / ENTRY_BYTES as u64;
+
+fn open_paced(fs: &SimFs) -> DiskPersister {
+    let options = DiskOptions { segment_bytes: SEGMENT_BYTES, prepare_spares: true, ..options() };
+    open_with(fs, &options).unwrap()
+}
+
+/// Appends the entry `index`, and waits for the zeros that it has earned.
+fn append(persister: &mut DiskPersister, index: u64) {
+    let data = vec![index as u8; ENTRY_BYTES].into();
+    let entries = vec![Entry { id: EntryId::new(index, 1), tag: 0, data }];
+    persister.persist(&Batch { entries, ..Batch::default() }).unwrap();
+    wait_until("the zeros that are due", || persister.wal.is_settled());
+}
+
+/// This also shows that the log never waits for a spare, because the rest of that spare would then
+/// be written at once.
+#[virtual_time::test]
+fn spares_are_filled_at_the_pace_of_the_log() {
+    let fs = SimFs::new();
+    let mut persister = open_paced(&fs);
+    for index in 1..=4 * SEGMENT_ENTRIES {
+        let before = fs.written_bytes();
+        append(&mut persister, index);
+        let written_bytes = fs.written_bytes() - before;
+        assert!(written_bytes < 160 << 10, "entry {index} caused writes of {written_bytes} bytes");
+    }
+    assert_eq!(persister.wal.closed_numbers().count(), 4);
+}
+
+#[virtual_time::test]
+fn a_spare_reserves_its_space_first_and_is_finished_when_the_log_waits() {
+    let fs = SimFs::new();
+    let mut spares = SegmentPool::new(files(&fs), SEGMENT_BYTES);
+    spares.prepare(1);
+    wait_until("the allocation", || spares.is_settled());
+    assert_eq!((fs.used_bytes() as u64, fs.written_bytes()), (SEGMENT_BYTES, 0));
+
+    fs.set_capacity(Some(fs.used_bytes()));
+    assert!(spares.take().is_some());
+    assert_eq!(fs.written_bytes(), SEGMENT_BYTES);
+}
+
+#[virtual_time::test]
+fn a_crash_while_a_spare_is_half_prepared_loses_nothing() {
+    let fs = SimFs::new();
+    let mut persister = open_paced(&fs);
+    let before = fs.written_bytes();
+    let last = SEGMENT_ENTRIES * 2 / 3;
+    (1..=last).for_each(|index| append(&mut persister, index));
+    let zeroed_bytes = fs.written_bytes() - before - persister.wal.written_bytes();
+    assert!((SEGMENT_BYTES / 4..SEGMENT_BYTES * 3 / 4).contains(&zeroed_bytes), "{zeroed_bytes}");
+
+    let mut random = fastrand::Rng::with_seed(1);
+    let power_cuts = [0, 50, 100].map(|percent| fs.after_power_cut(|| random.u8(..100) < percent));
+    let killed = fs.after_kill();
+    assert!(killed.content("spare-1.tmp").is_some());
+    for crashed in power_cuts.into_iter().chain([killed]) {
+        // Without spares, opening deletes leftover files before it returns.
+        let without_spares = DiskOptions { segment_bytes: SEGMENT_BYTES, ..options() };
+        let mut reopened = open_with(&crashed, &without_spares).unwrap();
+        assert_eq!(reopened.load().entries.len() as u64, last);
+        assert!(crashed.content("spare-1.tmp").is_none());
+        drop(reopened);
+
+        let mut reopened = open_paced(&crashed);
+        drop(reopened.load());
+        (last + 1..=SEGMENT_ENTRIES).for_each(|index| append(&mut reopened, index));
+        assert_eq!(reopened.wal.closed_numbers().count(), 1, "the log has used a new spare");
+
+        let entries = open_paced(&crashed.after_power_cut(|| false)).load().entries;
+        assert_eq!(entries.len() as u64, SEGMENT_ENTRIES);
+        for entry in entries {
+            assert!(entry.data[..] == vec![entry.id.index as u8; ENTRY_BYTES], "{:?}", entry.id);
+        }
     }
 }
 
@@ -93,6 +174,7 @@ fn a_loan_from_a_closed_pool_takes_nothing_from_the_next_owner() {
     let mut spares = SegmentPool::new(files(&fs), 8192);
     let lender = spares.reserved_space();
     spares.prepare(1);
+    spares.pace(0, 0);
     wait_until("a spare", || spares.is_settled());
     drop(spares);
 
@@ -100,6 +182,7 @@ fn a_loan_from_a_closed_pool_takes_nothing_from_the_next_owner() {
     files(&fs).unlink("spare-1.tmp").unwrap();
     let mut next = SegmentPool::new(files(&fs), 8192);
     next.prepare(1);
+    next.pace(0, 0);
     wait_until("a spare of the same name", || next.is_settled());
     let before = fs.contents();
     drop(lender.lend());
@@ -112,6 +195,7 @@ fn lent_space_is_free_until_the_loan_ends() {
     let mut spares = SegmentPool::new(files(&fs), 8192);
     let lender = spares.reserved_space();
     spares.prepare(2);
+    spares.pace(0, 0);
     wait_until("two spares", || spares.is_settled());
     spares.keep(1);
     let loans = [lender.lend(), lender.lend()];

@@ -46,6 +46,7 @@ struct Disk {
     operations: u64,
     /// How many syncs of files were tried.
     syncs: u64,
+    written_bytes: u64,
     plan: Option<(u64, Fault)>,
     /// How many bytes fit, if that is limited.
     capacity: Option<usize>,
@@ -169,6 +170,11 @@ impl SimFs {
     /// How many syncs of files were tried so far.
     pub fn syncs(&self) -> u64 {
         self.0.lock().syncs
+    }
+
+    /// How many bytes were written to files so far.
+    pub fn written_bytes(&self) -> u64 {
+        self.0.lock().written_bytes
     }
 
     /// The operations that were tried after the planned fault.

@@ -284,6 +284,14 @@ impl FsFile for ForgetfulFile {
         file.write_all_at(bytes, offset)
     }
 
+    fn allocate(&self, len: u64) -> io::Result<()> {
+        self.check()?;
+        let file = &self.tracked.file;
+        let undo = Overwritten { offset: 0, bytes: Vec::new(), len: file.len()? };
+        self.tracked.overwritten.lock().push(undo);
+        file.allocate(len)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.check()?;
         let before = self.tracked.overwritten.lock().len();
@@ -312,6 +320,23 @@ mod tests {
 
     fn read(path: &Path) -> String {
         fs::read_to_string(path).unwrap()
+    }
+
+    #[test]
+    fn an_allocation_that_was_not_synced_is_undone() {
+        let dir = tempfile::tempdir().unwrap();
+        let (power, disk) = PowerCut::new();
+        let path = dir.path().join("f");
+        let file = disk.open(&path, OpenMode::Create).unwrap();
+        disk.sync_dir(dir.path()).unwrap();
+        match file.allocate(8192) {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => return,
+            result => result.unwrap(),
+        }
+        assert_eq!(file.len().unwrap(), 8192);
+
+        power.forget().unwrap();
+        assert_eq!(read(&path), "");
     }
 
     #[test]

@@ -51,6 +51,20 @@ fn write_to_file(
     Ok(count)
 }
 
+/// Extends a real file to at least `len` bytes. Unlike `fallocate`, this works on every file system, so a run behaves
+/// the same on all of them.
+fn extend(descriptor: c_int, len: i64) -> isize {
+    // SAFETY: a `stat` of zeros is valid, and the pointer is to one.
+    let result = unsafe {
+        let mut status: libc::stat = std::mem::zeroed();
+        match libc::fstat(descriptor, &raw mut status) {
+            0 => libc::ftruncate(descriptor, len.max(status.st_size)),
+            failure => failure,
+        }
+    };
+    result as isize
+}
+
 /// Replaces the real modification time that Linux has set with the virtual time, to keep runs deterministic.
 fn set_modification_time(call: &Call, descriptor: c_int) {
     let time = in_c(call.kernel().wall_time(call.host));
@@ -152,6 +166,12 @@ replace! {
 
     fn pwrite64(descriptor: c_int, bytes: *const u8, len: usize, offset: i64) -> isize,
     |call, real| write_to_file(call, descriptor, Some(offset), len, real)
+
+    fn fallocate64(descriptor: c_int, mode: c_int, offset: i64, len: i64) -> c_int where mode == 0,
+    |call, _| {
+        let end = offset + len;
+        write_to_file(call, descriptor, Some(end), 0, &|| extend(descriptor, end)).map(|_| 0)
+    }
 
     fn fsync(descriptor: c_int) -> c_int,
     |call, _| sync(call, descriptor)

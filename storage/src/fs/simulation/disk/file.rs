@@ -64,6 +64,7 @@ impl FsFile for SimFile {
             None => fits,
             Some(_) => disk.files[self.file].short_of(offset as usize, fits.min(bytes.len() / 2)),
         };
+        disk.written_bytes += done as u64;
         let is_short = done < bytes.len();
         let bytes = &bytes[..done];
         let inode = &mut disk.files[self.file];
@@ -76,6 +77,25 @@ impl FsFile for SimFile {
         inode.current[start..end].copy_from_slice(bytes);
         inode.dirty.extend(start / SECTOR..end.div_ceil(SECTOR));
         if is_short { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    /// This does not count as an operation for planned faults. It fails if the space is missing.
+    fn allocate(&self, len: u64) -> io::Result<()> {
+        assert!(self.is_writable, "opened to read");
+        let len = len as usize;
+        let mut disk = self.disk.lock();
+        if disk.is_down {
+            return Err(io::Error::other("the machine is down"));
+        }
+        if len > disk.len_max(self.file) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+
+        // The new length survives a power cut if the last sector does.
+        let inode = &mut disk.files[self.file];
+        inode.current.resize(len, 0);
+        inode.dirty.insert((len - 1) / SECTOR);
+        Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
