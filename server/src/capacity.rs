@@ -43,7 +43,7 @@ impl Meter {
                 - (SEGMENTS_MIN * self.segment_bytes + CHANGES_BYTES_MIN).min(disk_bytes / 2);
             room / 12 * STATE_TWELFTHS
         });
-        Capacity::new(oarlock_raft::memory::limit().bytes, state_bytes)
+        Capacity::new(oarlock_raft::memory::last_limit().bytes, state_bytes)
     }
 
     /// Returns the disk space that is available to the node: the size of its files plus the free space. The archive

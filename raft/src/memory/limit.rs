@@ -76,6 +76,13 @@ pub fn limit() -> Limit {
     TRACKER.limit()
 }
 
+/// The [`limit`] as of the last reading of the system's limits. This never reads a file. It is meant for periodic
+/// reports in a process that calls [`limit`] regularly elsewhere, as a node does.
+#[doc(hidden)]
+pub fn last_limit() -> Limit {
+    TRACKER.limit()
+}
+
 /// Lowers the [`limit`] to `bytes`. This also affects peers that are already running. A value above the system's own
 /// limit does not raise the limit.
 pub fn set_limit(bytes: u64) {

@@ -39,7 +39,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use limit::address_bytes;
 pub use limit::{Limit, Source, limit, set_limit};
 #[doc(hidden)]
-pub use limit::{Watch, watch};
+pub use limit::{Watch, last_limit, watch};
 use oarlock_sync::simulated_process::ProcessLocal;
 use system::Quota;
 

@@ -25,7 +25,7 @@ use super::finding::Finding;
 use super::gateways::Gateway;
 use super::peers::Peers;
 use super::restorable::Restorable;
-use super::rules::{DEAD_AFTER, assess, is_cut_off};
+use super::rules::{DEAD_AFTER, assess, is_cut_off, is_steady};
 use super::set_aside;
 use super::stop_turn::StopTurn;
 use super::trends::Trends;
@@ -74,6 +74,8 @@ pub(crate) struct Monitor {
     rounds: Arc<Rounds>,
     peers: Peers,
     trends: Mutex<Trends>,
+    /// If the view of the last round was [steady](is_steady), the number of replicas that this node had in it.
+    steady_replica_count: Mutex<Option<usize>>,
     sources: Mutex<Vec<Source>>,
     /// What the sources said in the last round.
     notes: Mutex<Notes>,
@@ -95,6 +97,7 @@ impl Monitor {
             rounds,
             peers: Peers::default(),
             trends: Mutex::default(),
+            steady_replica_count: Mutex::default(),
             sources: Mutex::default(),
             notes: Mutex::default(),
             is_stopping: AtomicBool::new(false),
@@ -112,7 +115,7 @@ impl Monitor {
             move || monitor.health().for_redis_clients()
         };
         let monitor = Arc::clone(self);
-        front.follow_health(summary, move || is_cut_off(&monitor.view_with_trends()));
+        front.follow_health(summary, move || monitor.is_cut_off());
 
         let advice = set_aside::advice(self.me, &dir);
         self.add_source(move |notes| notes.advice.extend(advice()));
@@ -168,6 +171,14 @@ impl Monitor {
     /// The health of the cluster, as far as this node knows it now.
     pub(crate) fn health(&self) -> Health {
         assess(&self.view_with_trends())
+    }
+
+    /// See [`is_cut_off`]. The front end asks in every heartbeat, and building a view is expensive. After a steady
+    /// round, only the loss of a local replica can cut this node off before the next round.
+    fn is_cut_off(&self) -> bool {
+        let steady_count = *self.steady_replica_count.lock();
+        let is_still_steady = steady_count.is_some_and(|count| count == self.local_members().len());
+        !is_still_steady && is_cut_off(&self.view_with_trends())
     }
 
     fn view_with_trends(&self) -> ClusterView {
@@ -320,6 +331,9 @@ impl Monitor {
         self.trends.lock().add_to(&mut view, now);
         self.stop_turn.lock().advance(&view, now);
 
+        let replica_count = view.report(self.me).map(|own| own.members.len());
+        *self.steady_replica_count.lock() = replica_count.filter(|_| is_steady(&view));
+
         if !askers.is_empty() {
             let health = serde_json::to_vec(&self.full_health()).ok();
             for reply in askers {
@@ -371,7 +385,7 @@ fn report_of(server: &KvServer, tenure: SlotOwnership) -> MemberReport {
         lack_of_memory: server
             .client()
             .settings()
-            .check_member(oarlock_raft::memory::limit().bytes)
+            .check_member(oarlock_raft::memory::last_limit().bytes)
             .err(),
     }
 }

@@ -25,6 +25,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(500);
 const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How often the node rereads its memory limit, so that it notices a change even while it applies no entries.
+/// The health reports and the capacity meter use this reading (`memory::last_limit`).
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a removed node keeps answering the programs that are connected to it.

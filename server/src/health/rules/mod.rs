@@ -353,13 +353,27 @@ fn readiness(view: &ClusterView, groups: &[Group]) -> Readiness {
 
 /// Whether a group has a leader that this node has not reached for longer than an election takes.
 ///
-/// The Redis front end calls this frequently, so it skips the findings and the verdict that `assess` would also
-/// compute.
+/// The Redis front end calls this frequently while the cluster is not [steady](is_steady), so it skips the findings
+/// and the verdict that `assess` would also compute.
 pub(crate) fn is_cut_off(view: &ClusterView) -> bool {
     let groups = view.slots().into_iter().map(|(id, slots)| group(view, id, slots));
     groups.filter(Group::is_needed).any(|group| {
         group.leader.is_some() && !group.is_served_here && !may_be_electing(view, &group)
     })
+}
+
+/// Whether all nodes reply, all replicas on this node know a leader, and this node reaches the leader of every group.
+///
+/// A silent leader and a replica without a leader make this node [cut off](is_cut_off) only after [`DEAD_AFTER`] and
+/// [`CUT_OFF_AFTER`]. A round of reports sees either fault before that time has passed. So after a round with a steady
+/// view, neither can make this node cut off before the next round.
+pub(crate) fn is_steady(view: &ClusterView) -> bool {
+    let all_reply = view.nodes.keys().all(|node| view.report(*node).is_some());
+    let knows_leader = |id: u64| view.status(view.me, id).is_none_or(|own| own.leader.is_some());
+    let mut groups = view.slots().into_iter().map(|(id, slots)| group(view, id, slots));
+    all_reply
+        && groups
+            .all(|group| knows_leader(group.id) && (group.is_served_here || !group.is_needed()))
 }
 
 /// Whether this node's replica of `group` has only just lost its leader. The other nodes' reports may predate that, and

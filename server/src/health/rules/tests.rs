@@ -190,6 +190,22 @@ fn a_node_counts_as_cut_off_neither_in_an_election_nor_while_a_group_has_no_lead
 }
 
 #[test]
+fn a_view_stops_being_steady_before_the_node_counts_as_cut_off() {
+    let healthy = || cluster(&[&[1, 2, 3, 4], &[2, 1, 3], &[4, 2, 3]]);
+    assert!(is_steady(&healthy()));
+
+    for leader in [2, 4] {
+        let mut view = healthy();
+        view.nodes.insert(leader, Contact::Silent(Duration::ZERO));
+        assert!(!is_steady(&view) && !is_cut_off(&view), "node {leader} is silent");
+    }
+
+    let mut view = healthy();
+    member(&mut view, 1, 2).leader = None;
+    assert!(!is_steady(&view) && !is_cut_off(&view));
+}
+
+#[test]
 fn a_node_that_is_cut_off_lags_or_stops_is_not_ready() {
     let healthy = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
 
