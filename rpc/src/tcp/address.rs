@@ -84,6 +84,10 @@ impl FromStr for Address {
             return Err(wrong(&format!("leave out {scheme}://, and write {rest}")));
         }
 
+        if text.starts_with('/') {
+            return Err(wrong("it is a path; expected HOST:PORT"));
+        }
+
         if text.contains([',', ' ', ';']) {
             return Err(wrong("it takes one HOST:PORT, not a list"));
         }
@@ -210,6 +214,7 @@ mod tests {
             ("", "such as 127.0.0.1:7001"),
             ("7001", "such as 127.0.0.1:7001"),
             ("localhost", "such as localhost:7001"),
+            ("/run/redis.sock", "it is a path"),
             (":7001", "such as 127.0.0.1:7001"),
             (".:7001", "the host is missing"),
             ("::1", "such as [::1]:7001"),

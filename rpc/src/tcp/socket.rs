@@ -2,10 +2,10 @@
 //! interrupting `accept`.
 
 use std::io::{self, ErrorKind};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::time::Duration;
 
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{SockRef, Socket, TcpKeepalive};
 
 /// An idle connection is probed after this long, and then every [`PROBE_INTERVAL`].
 const IDLE_BEFORE_PROBE: Duration = Duration::from_secs(10);
@@ -60,11 +60,11 @@ pub(crate) fn is_transient(error: &io::Error) -> bool {
 /// Wakes a thread that is blocked in `accept`, and makes every `accept` fail from now on.
 ///
 /// Where a listening socket cannot be shut down, a connection to itself wakes the thread instead.
-pub(crate) fn wake_listener(listener: &TcpListener) -> io::Result<()> {
-    if SockRef::from(listener).shutdown(std::net::Shutdown::Both).is_ok() {
+pub(crate) fn wake_listener(listener: &Socket) -> io::Result<()> {
+    if listener.shutdown(std::net::Shutdown::Both).is_ok() {
         return Ok(());
     }
-    let mut address = listener.local_addr()?;
+    let mut address = listener.local_addr()?.as_socket().ok_or(ErrorKind::Unsupported)?;
     if address.ip().is_unspecified() {
         address.set_ip(match address {
             std::net::SocketAddr::V4(_) => std::net::Ipv4Addr::LOCALHOST.into(),
