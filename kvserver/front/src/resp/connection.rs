@@ -15,12 +15,10 @@ pub(super) mod tls;
 pub(super) mod unconfirmed;
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Answer;
-use socket2::{SockRef, TcpKeepalive};
 
 use self::backlog::Backlog;
 use self::eviction::Eviction;
@@ -40,6 +38,7 @@ use super::processor::{CommandProcessor, Next};
 use super::server_state::account::Counted;
 use super::server_state::subscriptions::BACKLOG_BYTES_MAX;
 use super::server_state::{FrontEnd, is_retried_by_clients};
+use super::stream::ClientStream;
 use crate::error::ExecuteError;
 
 /// The write timeout restarts each time the client has sent this many bytes, even if it reads no
@@ -51,9 +50,6 @@ const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// A connection that the node wants to close may leave its last replies unread for this long.
 const CLOSING_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// TCP keep-alive probes begin after this idle time, so that the node notices a vanished client.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(300);
 
 /// After its last reply, a closing connection *lingers*: it reads and discards further input. It is
 /// closed once the client has been silent for this long. The time allows for lost packets on a slow
@@ -143,7 +139,7 @@ pub(super) struct ClientSocket {
     /// Declared before `stream`, so that it is dropped first: the client leaves `CLIENT LIST`
     /// before it can see its connection close.
     pub(super) phase: Phase,
-    pub(super) stream: TcpStream,
+    pub(super) stream: ClientStream,
     pub(super) tls: Option<Box<Tls>>,
     pub(super) arrival: Arrival,
     /// The client's address. It is stored because it cannot be queried from a broken socket.
@@ -193,14 +189,13 @@ pub(super) struct InputState {
 impl ClientSocket {
     /// A new connection, which has arrived `now`.
     pub(super) fn new(
-        stream: TcpStream,
+        stream: ClientStream,
         is_over_limit: bool,
         address_kind: AddressKind,
         now: Instant,
     ) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
-        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE);
-        SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+        stream.enable_keepalive()?;
 
         let interest = Interest { read: true, ..Interest::default() };
         Ok(Self {
@@ -545,12 +540,12 @@ pub(super) fn request_bytes(request: &StoreRequest) -> usize {
 }
 
 /// The address of the client, for the log.
-pub(super) fn addr_of(stream: &TcpStream) -> String {
-    stream.peer_addr().map_or_else(|_| "(already gone)".to_owned(), |addr| addr.to_string())
+pub(super) fn addr_of(stream: &ClientStream) -> String {
+    stream.peer_addr().unwrap_or_else(|_| "(already gone)".to_owned())
 }
 
 /// The number of bytes in the socket's receive buffer.
-pub(super) fn unread_bytes(stream: &TcpStream) -> u64 {
+pub(super) fn unread_bytes(stream: &ClientStream) -> u64 {
     rustix::io::ioctl_fionread(stream).unwrap_or(0)
 }
 

@@ -48,6 +48,9 @@ pub(super) struct EventLoop {
     next_token: u64,
     /// The deadline and the token of each connection that has a deadline.
     deadlines: BTreeSet<(Instant, u64)>,
+    /// Set while the shutdown waits for recent connections. Each has its token, and the time at which it stops being
+    /// recent. The youngest connection is the last.
+    recent: Option<Vec<(Instant, u64)>>,
     /// Set once the port is closing. Connections that remain at this time are dropped.
     shutdown_deadline: Option<Instant>,
     /// During shutdown, connections that pop no jobs are served until this time. A queue worker may
@@ -68,6 +71,7 @@ impl EventLoop {
             kills_of_closed: FxHashMap::default(),
             next_token: 0,
             deadlines: BTreeSet::new(),
+            recent: None,
             shutdown_deadline: None,
             serves_others_until: None,
         }
@@ -94,6 +98,7 @@ impl EventLoop {
             self.on_deadlines();
             self.evict_while_exceeded();
             self.grant_permits();
+            self.shut_down_unless_recent();
             self.settle_deliveries();
 
             let port = &self.driver.port;
@@ -150,7 +155,8 @@ impl EventLoop {
         let permits = self.driver.permits.deadline();
         let deliveries = self.deliveries.deadline();
         let closing = self.serves_others_until.or(self.shutdown_deadline);
-        [connection, batch, permits, deliveries, closing].into_iter().flatten().min()
+        let recent = self.recent.as_ref().and_then(|recent| recent.last()).map(|(until, _)| *until);
+        [connection, batch, permits, deliveries, recent, closing].into_iter().flatten().min()
     }
 
     /// Handles the events that other threads have queued.
@@ -185,12 +191,36 @@ impl EventLoop {
         for token in events.to_disconnect {
             self.drive(token, |driver, socket| driver.on_disconnect(token, socket));
         }
+        if let Some(age) = events.shutdown_age {
+            let sockets = self.sockets.iter();
+            let mut recent: Vec<_> =
+                sockets.map(|(token, it)| (it.arrival.at + age, *token)).collect();
+            recent.sort_unstable();
+            self.recent = Some(recent);
+        }
         // The shutdown can be requested twice, and only the first request counts: if one of the
         // node's threads has failed, the port starts closing before `shutdown` is called.
         if let Some(deadline) = events.shutdown_deadline
             && self.shutdown_deadline.is_none()
         {
             self.begin_shutdown(deadline);
+        }
+    }
+
+    /// Begins a shutdown that has waited for recent connections, once each of them has ended or is no longer recent.
+    fn shut_down_unless_recent(&mut self) {
+        let Some(recent) = &mut self.recent else { return };
+        let now = self.driver.now;
+        while let Some(&(until, token)) = recent.last() {
+            if now < until && self.sockets.contains_key(&token) {
+                return;
+            }
+            recent.pop();
+        }
+
+        self.recent = None;
+        if self.shutdown_deadline.is_none() {
+            self.begin_shutdown(now + self.driver.port.front.options.shutdown_grace);
         }
     }
 

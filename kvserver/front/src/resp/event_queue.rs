@@ -7,7 +7,6 @@ pub(super) mod poller;
 
 use std::collections::VecDeque;
 use std::mem;
-use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,6 +18,7 @@ use parking_lot::Mutex;
 use self::poller::Poller;
 use super::Destination;
 use super::batch::result_budget::Charge;
+use super::stream::ClientStream;
 use crate::error::{BatchResult, ExecuteError};
 
 /// A value that is dropped when a wait is over. Its drop must not block.
@@ -43,11 +43,13 @@ pub(super) struct Events {
     pub(super) announced: Vec<(u64, SentinelEvent)>,
     /// Set when the port is closing. Connections that remain at this time are dropped.
     pub(super) shutdown_deadline: Option<Instant>,
+    /// Set when the port is to close as soon as none of its connections is younger than this.
+    pub(super) shutdown_age: Option<Duration>,
 }
 
 /// A connection that has been accepted, and that no event loop serves yet.
 pub(super) struct NewConnection {
-    pub(super) stream: TcpStream,
+    pub(super) stream: ClientStream,
     pub(super) address_kind: AddressKind,
     /// The earliest time at which it may have entered the kernel's accept queue.
     pub(super) queued_at: Instant,
@@ -64,11 +66,18 @@ pub(super) enum AddressKind {
     SecondForTls,
     /// The Sentinel address, which accepts the same as the client address.
     Sentinel { requires_tls: bool },
+    /// A Unix socket. It never requires TLS, because the mode of its file decides who may connect.
+    Unix,
 }
 
 impl AddressKind {
     pub(super) fn requires_tls(self) -> bool {
-        !matches!(self, Self::Open | Self::Sentinel { requires_tls: false })
+        !matches!(self, Self::Open | Self::Unix | Self::Sentinel { requires_tls: false })
+    }
+
+    /// Whether the port's other protocol, which needs TCP, is served at this address.
+    pub(super) fn offers_other_protocol(self) -> bool {
+        !matches!(self, Self::Unix | Self::Sentinel { .. })
     }
 
     pub(super) fn is_sentinel(self) -> bool {

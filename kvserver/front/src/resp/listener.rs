@@ -4,7 +4,8 @@
 //! no Redis client sends. TLS is recognised in the same way, and both protocols run inside it.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use std::time::{Duration, Instant};
 use oarlock_rpc::tcp::{Accepting, Listener, Stream, TlsAcceptor};
 use oarlock_sync::threads::{LossHandler, LostThread, Thread, ThreadSupervisor};
 use parking_lot::{Condvar, Mutex};
+use socket2::Socket;
 
 use super::connection::tls::SESSION_BYTES;
 use super::event_loop::scheduling::use_batch_scheduling;
@@ -21,6 +23,7 @@ use super::event_queue::{AddressKind, EventQueue, NewConnection};
 use super::server_state::FrontEnd;
 use super::serving::memory::LoopHandle;
 use super::serving::{OtherProtocol, PortState, PortTls};
+use super::stream::ClientStream;
 
 /// How often the accept thread checks for room while the port has too many connections.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -109,7 +112,10 @@ impl RespListener {
             tls.map(|RespTls { acceptor, serve_other, .. }| PortTls { acceptor, serve_other });
 
         let listener = listener.into();
-        let local_addr = listener.local_addr()?;
+        let local_addr = match listener.unix_path() {
+            Some(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
+            None => listener.local_addr()?,
+        };
         let supervisor =
             front.store.thread_supervisor().or_else(ThreadSupervisor::current).unwrap_or_default();
         let _entered = supervisor.enter();
@@ -154,9 +160,26 @@ impl RespListener {
         self.accept(listener, AddressKind::Sentinel { requires_tls })
     }
 
-    fn accept(&self, listener: Listener, address_kind: AddressKind) -> io::Result<()> {
+    /// Also serves the Unix socket `listener`.
+    #[doc(hidden)]
+    pub fn serve_unix_socket(&self, listener: Listener) -> io::Result<()> {
+        assert!(listener.unix_path().is_some(), "{listener:?} is not a Unix socket");
+        self.accept(listener, AddressKind::Unix)
+    }
+
+    /// Starts the accept threads of `listener`. `tcp_kind` applies unless it is a Unix socket.
+    fn accept(&self, listener: Listener, tcp_kind: AddressKind) -> io::Result<()> {
         let dispatcher = Arc::clone(&self.acceptors.dispatcher);
-        let serve = move |stream: TcpStream, queued_at: Instant| {
+        let (address_kind, unix_addr) = match listener.unix_path() {
+            Some(path) => {
+                let mode = path.metadata()?.mode() & 0o777;
+                dispatcher.port.front.unix_socket.get_or_init(|| (path.to_owned(), mode));
+                (AddressKind::Unix, Some(Arc::<str>::from(format!("{}:0", path.display()))))
+            }
+            None => (tcp_kind, None),
+        };
+        let serve = move |socket: Socket, queued_at: Instant| {
+            let stream = ClientStream::new(socket, unix_addr.clone());
             dispatcher.wait_for_room();
             dispatcher.dispatch(NewConnection { stream, address_kind, queued_at });
         };
@@ -184,6 +207,7 @@ impl RespListener {
     pub fn serve_stream(&self, stream: TcpStream) {
         let dispatcher = &self.acceptors.dispatcher;
         let address_kind = dispatcher.address_kind;
+        let stream = ClientStream::from(stream);
         dispatcher.dispatch(NewConnection { stream, address_kind, queued_at: Instant::now() });
     }
 
@@ -196,6 +220,25 @@ impl RespListener {
     /// Must not be called from one of the port's own threads.
     pub fn shutdown(&self) {
         self.acceptors.close();
+        self.join_event_loops();
+    }
+
+    /// Stops accepting, serves all clients normally until no open connection is younger than `age`, and then
+    /// [shuts down](Self::shutdown).
+    ///
+    /// This is for a port whose listening sockets another process continues to serve. A short-lived client, which
+    /// usually cannot reconnect, finishes undisturbed. Old connections are not waited for, because they may never end.
+    #[doc(hidden)]
+    pub fn shutdown_after_recent_connections(&self, age: Duration) {
+        self.acceptors.stop_accepting();
+        for handle in &*self.acceptors.dispatcher.port.loops {
+            // An event loop that has ended has nothing to close.
+            let _ = handle.events.push(|events| events.shutdown_age = Some(age));
+        }
+        self.join_event_loops();
+    }
+
+    fn join_event_loops(&self) {
         let event_loops = std::mem::take(&mut *self.event_loops.lock());
         event_loops.into_iter().for_each(Thread::finish_or_raise);
     }
@@ -208,12 +251,17 @@ impl Drop for RespListener {
 }
 
 impl Acceptors {
-    /// Ends the accept threads, and tells the event loops to end.
-    fn close(&self) {
+    /// Ends the accept threads. Every accepted connection is then in the queue of an event loop.
+    fn stop_accepting(&self) {
         *self.dispatcher.is_closing.lock() = true;
         self.dispatcher.closing.notify_all();
         let accept_threads = std::mem::take(&mut *self.threads.lock());
         drop(accept_threads);
+    }
+
+    /// Ends the accept threads, and tells the event loops to end.
+    fn close(&self) {
+        self.stop_accepting();
 
         let deadline = Instant::now() + self.dispatcher.port.front.options.shutdown_grace;
         for handle in &*self.dispatcher.port.loops {

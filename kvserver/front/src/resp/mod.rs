@@ -55,6 +55,7 @@ mod rejection;
 mod released_reply;
 mod server_state;
 mod serving;
+mod stream;
 #[cfg(test)]
 mod tests;
 mod visitor;

@@ -34,6 +34,7 @@ pub(super) mod users;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Wake;
@@ -168,6 +169,8 @@ pub struct FrontEnd {
     pub(super) started: Instant,
     pub(super) master: NamedMaster,
     tls_addrs: TlsAddrs,
+    /// The path and the file mode of the Unix socket, if clients can connect to one.
+    pub(super) unix_socket: OnceLock<(PathBuf, u32)>,
     shows_one_master: AtomicBool,
     health: OnceLock<HealthSource>,
 }
@@ -221,6 +224,7 @@ impl FrontEnd {
             started: Instant::now(),
             master: NamedMaster::default(),
             tls_addrs: TlsAddrs::default(),
+            unix_socket: OnceLock::new(),
             shows_one_master: AtomicBool::new(false),
             health: OnceLock::new(),
         })
@@ -244,7 +248,7 @@ impl FrontEnd {
     /// Adds a client with its remote and local address. Returns `None` if the client list is full.
     pub(super) fn add_client(
         &self,
-        addrs: Option<(SocketAddr, SocketAddr)>,
+        addrs: Option<(String, String)>,
         handle: Option<ClientHandle>,
     ) -> Option<Arc<Client>> {
         let (client, displaced) =
@@ -467,7 +471,8 @@ impl FrontEnd {
     /// Enters the gateway at `address` into the client list, unless that is full.
     pub(super) fn add_gateway(&self, address: SocketAddr) -> Weak<Presence> {
         let unknown = SocketAddr::from(([0; 4], 0));
-        let Some(client) = self.add_client(Some((address, unknown)), None) else {
+        let Some(client) = self.add_client(Some((address.to_string(), unknown.to_string())), None)
+        else {
             return Weak::new();
         };
         self.gateways.add(client, address, Arc::clone(&self.subscriptions))

@@ -32,6 +32,7 @@ use super::pipeline::StoreRequest;
 use super::processor::{CommandProcessor, Next};
 use super::server_state::FrontEnd;
 use super::server_state::drops::DropReason;
+use super::stream::ClientStream;
 use crate::error::ExecuteError;
 use crate::mistake::NodeMistake;
 
@@ -91,19 +92,20 @@ impl PortState {
     /// Passes a connection, whose socket blocks again, to the other protocol.
     pub(super) fn serve_other(&self, socket: ClientSocket) {
         let serve_tls = self.tls.as_ref().and_then(|tls| tls.serve_other.as_ref());
+        let Some(stream) = socket.stream.into_tcp() else { return };
         match (socket.tls, &self.other, serve_tls) {
-            (None, Some(other), _) => (other.serve)(socket.stream),
-            (Some(tls), _, Some(serve)) => serve(tls.into_stream(socket.stream)),
+            (None, Some(other), _) => (other.serve)(stream),
+            (Some(tls), _, Some(serve)) => serve(tls.into_stream(stream)),
             _ => {}
         }
     }
 
     /// Closes a connection, which was already counted, because there are too many.
-    pub(super) fn reject_connection(&self, mut stream: TcpStream) {
+    pub(super) fn reject_connection(&self, stream: ClientStream) {
         self.connections.fetch_sub(1, Ordering::Relaxed);
         self.front.record_rejected(&addr_of(&stream));
         // The client cannot be waited for, so it gets the error only if the socket takes it now.
-        let _ = stream.set_nonblocking(true).and_then(|()| stream.write(TOO_MANY_CLIENTS));
+        let _ = stream.set_nonblocking(true).and_then(|()| (&stream).write(TOO_MANY_CLIENTS));
     }
 }
 

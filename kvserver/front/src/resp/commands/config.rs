@@ -96,9 +96,10 @@ pub(super) fn parameters(
 
     let fixed = FIXED_PARAMETERS.map(|name| (name, fixed_value(front, name)));
     let encodings = ENCODING_PARAMETERS.map(|(name, value)| (name, value.to_owned()));
+    let unix_socket = unix_socket_parameters(front).into_iter().flatten();
     let mut wanted = BTreeMap::new();
     for (name, own_value) in
-        fixed.into_iter().chain(encodings).chain(front.store.settings().pairs())
+        fixed.into_iter().chain(unix_socket).chain(encodings).chain(front.store.settings().pairs())
     {
         if is_wanted(name) {
             let current = from_store.get(name.as_bytes()).cloned();
@@ -135,6 +136,12 @@ fn fixed_value(front: &FrontEnd, name: &str) -> String {
         "timeout" => "0".to_owned(),
         _ => String::new(),
     }
+}
+
+/// The path and the file mode of the Unix socket, if there is one.
+fn unix_socket_parameters(front: &FrontEnd) -> Option<[(&'static str, String); 2]> {
+    let (path, mode) = front.unix_socket.get()?;
+    Some([("unixsocket", path.display().to_string()), ("unixsocketperm", format!("{mode:o}"))])
 }
 
 /// `CONFIG REWRITE`. Tools call it after `CONFIG SET`, whose changes are durable here already.

@@ -74,7 +74,8 @@ impl<'a> SentinelView<'a> {
 
     pub(super) fn client_address(&self, id: PeerId) -> Option<Address> {
         let member = self.status.members.iter().find(|member| member.id == id);
-        let reached = || Node::at(id, &self.client.local_addr);
+        let reached =
+            || Node::at(id, &self.client.local_addr).filter(|_| !self.client.is_at_unix_socket());
         let told = member.and_then(|member| Node::at(id, member.client_addr.as_deref()?));
         let is_reached = id == self.status.id && !self.client.is_at_sentinel();
         let Node { mut host, port, .. } = told.or_else(|| reached().filter(|_| is_reached))?;

@@ -18,7 +18,7 @@ impl ClientSocket {
     ) -> io::Result<()> {
         self.unconfirmed.is_encrypted = true;
         self.tls = Some(Box::new(Tls::new(session, account)));
-        self.stream.set_nodelay(true)
+        self.stream.enable_nodelay()
     }
 
     /// Whether the connection has begun a handshake or must make one, and has not completed it.

@@ -13,6 +13,7 @@ use oarlock_rpc::tcp::{Stream, TlsError, TlsSession};
 
 use super::replies::Replies;
 use crate::resp::server_state::account::MemoryAccount;
+use crate::resp::stream::ClientStream;
 
 /// The memory of an idle session: its state, its keys and its smallest buffer.
 pub(in crate::resp) const SESSION_BYTES: usize = 8 << 10;
@@ -116,7 +117,7 @@ impl Tls {
 
     /// Sends the TLS close notification, as far as `stream` accepts it without blocking. Returns
     /// the number of bytes sent.
-    pub(super) fn end(mut self, mut stream: &TcpStream) -> u64 {
+    pub(super) fn end(mut self, mut stream: &ClientStream) -> u64 {
         self.session.end();
         let mut sent = 0;
         while self.has_unsent() {

@@ -18,12 +18,13 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
-use std::net::TcpStream;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{Answer, Confirmation, Receipt};
 use socket2::SockRef;
+
+use crate::resp::stream::ClientStream;
 
 /// A connection counts as failed if TCP acknowledges nothing for this long. This is half the time
 /// after which the store lets a lease expire.
@@ -320,7 +321,7 @@ impl Unconfirmed {
 /// acknowledgement. But Linux acknowledges two short segments as soon as the application has read
 /// them (`tcp_cleanup_rbuf`). So a client that has read the whole buffer has acknowledged all of
 /// it, or all except the last byte.
-pub(in crate::resp) struct LastByteApart<'a>(pub(in crate::resp) &'a TcpStream);
+pub(in crate::resp) struct LastByteApart<'a>(pub(in crate::resp) &'a ClientStream);
 
 impl Write for LastByteApart<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -351,12 +352,18 @@ pub(in crate::resp) fn receipts_in(answers: &[Answer]) -> impl Iterator<Item = R
 /// Linux's `SIOCOUTQ` tells how far the last written byte is ahead of the last acknowledged one, also
 /// after a reset. An unacknowledged FIN counts as one more byte. On a system that lacks the call, all
 /// written bytes count as acknowledged.
+///
+/// A write to a Unix socket puts the bytes into the client's receive queue, which is all that a TCP acknowledgement
+/// proves. `SIOCOUTQ` must not be used there: it reports the kernel's memory for the unread bytes, not their number.
 #[expect(unsafe_code, reason = "neither rustix nor socket2 has this call")]
-pub(in crate::resp) fn acknowledged_bytes(stream: &TcpStream, written: u64) -> u64 {
+pub(in crate::resp) fn acknowledged_bytes(stream: &ClientStream, written: u64) -> u64 {
+    if stream.is_unix() {
+        return written;
+    }
     let mut outstanding: libc::c_int = 0;
     // SAFETY: the descriptor is open while `stream` is borrowed. `SIOCOUTQ`, which has the number of
     // `TIOCOUTQ`, writes one `int` through the pointer, or nothing if it fails.
-    unsafe { libc::ioctl(stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut outstanding) };
+    unsafe { libc::ioctl(stream.as_fd().as_raw_fd(), libc::TIOCOUTQ, &raw mut outstanding) };
     written.saturating_sub(outstanding.unsigned_abs().into())
 }
 

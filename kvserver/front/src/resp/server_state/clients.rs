@@ -1,7 +1,6 @@
 //! The client list: what other connections can see of a client, and how they reach it.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Wake;
@@ -130,6 +129,10 @@ impl Client {
         self.address_kind.get().is_some_and(|address_kind| address_kind.is_sentinel())
     }
 
+    pub(in crate::resp) fn is_at_unix_socket(&self) -> bool {
+        self.address_kind.get() == Some(&AddressKind::Unix)
+    }
+
     pub(in crate::resp) fn is_subscriber(&self) -> bool {
         self.details.lock().is_subscriber()
     }
@@ -213,7 +216,7 @@ impl Client {
         } = &details;
         let age = self.connected.elapsed().as_secs();
         let idle = details.last_active.elapsed().as_secs();
-        let flags = details.flags();
+        let flags = details.flags(self.is_at_unix_socket());
         let [channels, patterns, shard_channels] = details.subscriptions;
         let multi = details.queued.map_or_else(|| "-1".to_owned(), |queued| queued.to_string());
         let resp = details.protocol.number();
@@ -265,7 +268,7 @@ impl ClientDetails {
     }
 
     /// The letters of the field `flags`.
-    fn flags(&self) -> String {
+    fn flags(&self, is_at_unix_socket: bool) -> String {
         let flags = [
             ('O', self.is_monitor),
             ('P', self.is_subscriber()),
@@ -274,6 +277,7 @@ impl ClientDetails {
             ('t', self.tracking.is_some()),
             ('R', self.tracking.is_some_and(|it| it.is_redirect_broken)),
             ('B', self.tracking.is_some_and(|it| it.mode == Mode::Broadcast)),
+            ('U', is_at_unix_socket),
         ];
         let letters: String = flags.iter().filter(|(_, is_set)| *is_set).map(|it| it.0).collect();
         if letters.is_empty() { "N".to_owned() } else { letters }
@@ -324,7 +328,7 @@ impl Clients {
         &self,
         clients_max: usize,
         is_authenticated: bool,
-        addrs: Option<(SocketAddr, SocketAddr)>,
+        addrs: Option<(String, String)>,
         handle: Option<ClientHandle>,
     ) -> Option<(Arc<Client>, Option<Arc<Client>>)> {
         let mut state = self.state.lock();
@@ -333,10 +337,7 @@ impl Clients {
 
         state.last_id += 1;
         let now = Instant::now();
-        let (addr, local_addr) = match addrs {
-            Some((remote, local)) => (remote.to_string(), local.to_string()),
-            None => Default::default(),
-        };
+        let (addr, local_addr) = addrs.unwrap_or_default();
         let details = ClientDetails {
             name: String::new(),
             lib_name: String::new(),

@@ -24,7 +24,7 @@
 mod level_two;
 
 use std::collections::BTreeSet;
-use std::net::{Shutdown, TcpStream};
+use std::net::Shutdown;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Settlement::{Confirm, HandBack, Prolong, Reset};
@@ -39,6 +39,7 @@ use crate::resp::connection::ClientSocket;
 use crate::resp::connection::unconfirmed::{
     HOLD_MAX, Unconfirmed, acknowledged_bytes, receipts_in,
 };
+use crate::resp::stream::ClientStream;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 const LOOK_INTERVAL_AWAITING: Duration = Duration::from_millis(500);
@@ -61,7 +62,7 @@ pub(in crate::resp) struct Deliveries {
 
 /// A connection that has left the event loop. Its socket stays open while replies are under way.
 struct ClosedConnection {
-    stream: TcpStream,
+    stream: ClientStream,
     wire_bytes: u64,
     unconfirmed: Unconfirmed,
 }

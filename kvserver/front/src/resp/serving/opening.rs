@@ -125,7 +125,8 @@ impl Driver {
     }
 
     fn is_other_protocol(&self, socket: &ClientSocket, first: &[u8]) -> bool {
-        let other = self.port.other.as_ref().filter(|_| !socket.arrival.address_kind.is_sentinel());
+        let is_offered = socket.arrival.address_kind.offers_other_protocol();
+        let other = self.port.other.as_ref().filter(|_| is_offered);
         other.is_some_and(|other| first.first() == Some(&other.first_byte))
     }
 
@@ -209,7 +210,7 @@ impl Driver {
     /// Begins to serve a Redis client. If there are too many clients, sends an error and lingers instead.
     fn admit_client(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<()> {
         let front = &self.port.front;
-        socket.stream.set_nodelay(true)?;
+        socket.stream.enable_nodelay()?;
         let addrs = (socket.stream.peer_addr()?, socket.stream.local_addr()?);
         let handle = ClientHandle { events: Arc::clone(&self.batches.events), token };
 

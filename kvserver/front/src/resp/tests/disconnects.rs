@@ -72,6 +72,45 @@ fn shutdown_answers_received_commands_and_joins_all_threads() {
 }
 
 #[virtual_time::test]
+fn a_restart_waits_for_recent_connections_but_not_for_old_ones() {
+    const AGE: Duration = Duration::from_secs(8);
+
+    let port = Port::with_one_event_loop();
+    let mut old = port.connect();
+    exchange(&mut old, "PING\r\n", "+PONG\r\n");
+    thread::sleep(AGE / 2);
+    let mut recent = port.connect();
+    exchange(&mut recent, "PING\r\n", "+PONG\r\n");
+    thread::sleep(AGE / 2);
+
+    thread::scope(|scope| {
+        scope.spawn(|| port.listener.shutdown_after_recent_connections(AGE));
+        thread::sleep(AGE / 8);
+        assert!(TcpStream::connect(port.listener.local_addr()).is_err(), "the port is closed");
+        exchange(&mut recent, "SET k v\r\n", "+OK\r\n");
+
+        let ended = Instant::now();
+        drop(recent);
+        assert_eq!(read_all(old), "");
+        assert!(ended.elapsed() < AGE / 8, "the shutdown waited for an old connection");
+    });
+}
+
+#[virtual_time::test]
+fn a_restart_closes_a_recent_connection_once_it_has_become_old() {
+    const AGE: Duration = Duration::from_secs(8);
+
+    let port = Port::with_one_event_loop();
+    let mut client = port.connect();
+    exchange(&mut client, "PING\r\n", "+PONG\r\n");
+
+    let began = Instant::now();
+    port.listener.shutdown_after_recent_connections(AGE);
+    assert!((AGE / 2..AGE * 2).contains(&began.elapsed()), "{:?}", began.elapsed());
+    assert_eq!(read_all(client), "");
+}
+
+#[virtual_time::test]
 fn unauthenticated_clients_give_way_to_authenticated_ones() {
     let password = Some("secret".to_owned());
     let port = Port::open(RespOptions { clients_max: 2, password, ..RespOptions::default() }, None);
