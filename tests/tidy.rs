@@ -99,6 +99,7 @@ fn only_the_listed_files_contain_unsafe_code() {
         "lua/build.rs",
         "lua/src/vm",
         "kvserver/front/src/resp/connection/unconfirmed.rs",
+        "src/cmd/shared/process/activation.rs",
         "src/cmd/shared/process/allocator.rs",
         "testing/kernel/src/c_library",
         "testing/tester/src/clock/c_library.rs",

@@ -48,6 +48,7 @@ mod server;
 #[doc(hidden)]
 pub mod text;
 mod tls;
+mod unix_socket;
 
 pub use config::{
     BackupConfig, Config, FixedMembers, ListedMembers, Member, MemberSource, Membership, TlsConfig,
@@ -71,3 +72,4 @@ pub use oarlock_rpc::tcp::{ClientCertificates, Credentials, Secret, TlsFiles};
 pub use oarlock_shards::node::PlacementOptions;
 pub use oarlock_sync::threads::LostThread;
 pub use server::Server;
+pub use unix_socket::UnixSocketConfig;

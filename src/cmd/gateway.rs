@@ -13,8 +13,11 @@ use oarlock_server::{Error, Gateway, GatewayConfig, Handle};
 
 use crate::cmd::shared::process::logging::{self, LogArgs};
 use crate::cmd::shared::process::readiness;
-use crate::cmd::shared::process::{memory, stop};
+use crate::cmd::shared::process::{activation, memory, stop};
 use crate::cmd::shared::settings;
+use crate::cmd::shared::unix_socket::{UnixSocketArgs, check_client_address};
+
+const CLIENT_ADDR_DEFAULT: &str = "127.0.0.1:6379";
 
 /// Run a gateway next to an application. It provides one plain Redis address, and its clients
 /// notice a node failure only as a short pause.
@@ -24,9 +27,20 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = check_address)]
     join: Vec<String>,
     /// The address for Redis clients. An address other than loopback requires
-    /// --client-password-file.
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379", value_parser = check_address)]
-    client_addr: String,
+    /// --client-password-file. With --unix-socket, the gateway serves clients over TCP only if you
+    /// give this flag too [default: 127.0.0.1:6379].
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_client_address)]
+    client_addr: Option<String>,
+    #[command(flatten)]
+    unix: UnixSocketArgs,
+    /// Create a Unix socket at this path, through which a new gateway of the same user can replace
+    /// this one without refusing a connection.
+    #[arg(long, value_name = "PATH")]
+    handover_socket: Option<PathBuf>,
+    /// Replace the gateway that is running at --handover-socket, as soon as this one can serve. If
+    /// none is running, start normally.
+    #[arg(long, requires = "handover_socket")]
+    take_over: bool,
     /// A file whose first line is the password that Redis clients must give.
     #[arg(long, value_name = "FILE")]
     client_password_file: Option<PathBuf>,
@@ -58,7 +72,14 @@ pub(crate) struct Args {
 
 impl Args {
     fn config(&self) -> anyhow::Result<GatewayConfig> {
-        let mut config = GatewayConfig::new(&self.join, &self.client_addr);
+        let unix_socket = self.unix.config();
+        let default_addr = if unix_socket.is_some() { "" } else { CLIENT_ADDR_DEFAULT };
+        let client_addr = self.client_addr.as_deref().unwrap_or(default_addr);
+
+        let mut config = GatewayConfig::new(&self.join, client_addr);
+        config.unix_socket = unix_socket;
+        config.handover_socket.clone_from(&self.handover_socket);
+        config.takes_over = self.take_over;
         config.credentials = self.access.credentials()?;
         config.password_file = self.access.password_file_in_use().map(PathBuf::from);
         config.tls = self.access.tls_files();
@@ -72,6 +93,7 @@ impl Args {
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+    let sockets = activation::take_sockets().context("cannot use the service manager's sockets")?;
     let _allocator = memory::settle(args.memory);
 
     // Enter the gateway's thread supervisor, which handles the failure of a thread, before starting any thread. The
@@ -84,7 +106,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
 
     stop::at_requests(handle.clone(), args.stop_with_stdin, true)
         .context("cannot listen for signals")?;
-    match Gateway::start_with(config, handle) {
+    match Gateway::start_activated(config, handle, sockets) {
         Err(Error::Config(why)) => Err(Failure(WRONG_USAGE, why).into()),
         started => Ok(started.inspect(|_| readiness::announce())?.wait()?),
     }

@@ -5,6 +5,7 @@
 //! - `scripts`: values, exit codes, pipes and signals, as shell scripts use them.
 //! - `access`: passwords and TLS, for Redis clients and for the program's own commands.
 //! - `addresses`: usual and wrong spellings, names with several addresses, nodes that move.
+//! - `sockets`: Unix sockets, socket activation, and the handover between gateways.
 //! - `embedded`: whole nodes in the process of the test, through `oarlock::server`.
 //! - `crowds`: thousands of clients at once.
 //! - `injected_errors`: failing system calls, at every n-th call of each kind.
@@ -45,5 +46,6 @@ mod memory;
 mod migration;
 mod mistakes;
 mod scripts;
+mod sockets;
 #[path = "../support/mod.rs"]
 mod support;

@@ -24,6 +24,7 @@ pub use self::member::Member;
 pub use self::membership::{FixedMembers, ListedMembers, MemberSource, Membership};
 pub use self::tls::TlsConfig;
 use crate::error::Error;
+use crate::unix_socket::UnixSocketConfig;
 
 /// The configuration of a node. Create one with [`Config::new`], and set the fields that you need.
 ///
@@ -45,6 +46,9 @@ pub struct Config {
     /// The `host:port` at which the node acts only as a Redis Sentinel. It uses the same users and TLS settings as the
     /// client address.
     pub sentinel_addr: Option<String>,
+    /// A Unix socket for Redis clients, in addition to the client address. It has the same users, but never requires
+    /// TLS.
+    pub unix_socket: Option<UnixSocketConfig>,
     /// Whether Redis Cluster clients see a single master for all slots, regardless of the number of groups.
     pub shows_one_master: bool,
     /// Whether a node with an empty directory may bootstrap a new cluster. If not, it does so only after
@@ -100,6 +104,7 @@ impl Config {
             listen_host: None,
             http_addr: None,
             sentinel_addr: None,
+            unix_socket: None,
             shows_one_master: false,
             may_bootstrap: true,
             hold_level: None,
@@ -136,6 +141,7 @@ impl Config {
         normalise("http_addr", self.http_addr.as_mut())?;
         normalise("sentinel_addr", self.sentinel_addr.as_mut())?;
         normalise("tls.addr", self.tls.as_mut().and_then(|tls| tls.addr.as_mut()))?;
+        self.unix_socket.as_mut().map_or(Ok(()), UnixSocketConfig::check)?;
         self.backups.as_ref().map_or(Ok(()), BackupConfig::check)?;
 
         if let Some(zone) = &mut self.placement.zone {

@@ -8,6 +8,7 @@ use oarlock_rpc::tcp::{Credentials, TlsFiles};
 
 use crate::config::address::{address_for_others, normalise};
 use crate::error::Error;
+use crate::unix_socket::{UnixSocketConfig, check_path};
 
 /// The configuration of a [`Gateway`](super::Gateway). Each field is a flag of `oarlock gateway`.
 #[derive(Clone)]
@@ -15,8 +16,16 @@ use crate::error::Error;
 pub struct GatewayConfig {
     /// The client addresses of some nodes, as `host:port`. The gateway learns the others from them.
     pub join: Vec<String>,
-    /// The `host:port` for Redis clients.
+    /// The `host:port` for Redis clients. If it is empty, the gateway serves clients only on `unix_socket`.
     pub client_addr: String,
+    /// A Unix socket for Redis clients. Default: none.
+    pub unix_socket: Option<UnixSocketConfig>,
+    /// The path of a Unix socket through which a later gateway of the same user can take this one's listening sockets
+    /// over. This gateway then stops. Default: none.
+    pub handover_socket: Option<PathBuf>,
+    /// Whether to replace the gateway that is running at `handover_socket`, if there is one. The start then waits until
+    /// this gateway can serve commands, and fails if that takes more than 10 s. Default: `false`.
+    pub takes_over: bool,
     /// The user and password with which the gateway authenticates to the nodes. Default: none, which means the default
     /// user.
     pub credentials: Option<Credentials>,
@@ -53,6 +62,9 @@ impl GatewayConfig {
         Self {
             join: join.into_iter().map(Into::into).collect(),
             client_addr: client_addr.into(),
+            unix_socket: None,
+            handover_socket: None,
+            takes_over: false,
             credentials: None,
             password_file: None,
             tls: None,
@@ -76,8 +88,7 @@ impl GatewayConfig {
         }
         self.join.sort();
         self.join.dedup();
-        normalise("--client-addr", Some(&mut self.client_addr)).map_err(Error::Config)?;
-        normalise("--http-addr", self.http_addr.as_mut()).map_err(Error::Config)?;
+        self.check_sockets().map_err(Error::Config)?;
 
         if !Self::WAITS.contains(&self.wait) {
             let (shortest, longest) = Self::WAITS.into_inner();
@@ -92,6 +103,19 @@ impl GatewayConfig {
             ));
         }
         Ok(self)
+    }
+
+    fn check_sockets(&mut self) -> Result<(), String> {
+        if !self.client_addr.is_empty() || self.unix_socket.is_none() {
+            normalise("--client-addr", Some(&mut self.client_addr))?;
+        }
+        normalise("--http-addr", self.http_addr.as_mut())?;
+        self.unix_socket.as_mut().map_or(Ok(()), UnixSocketConfig::check)?;
+        match &mut self.handover_socket {
+            Some(path) => check_path("--handover-socket", path),
+            None if self.takes_over => Err("--take-over needs --handover-socket".to_owned()),
+            None => Ok(()),
+        }
     }
 }
 

@@ -1,14 +1,17 @@
 //! [`Gateway`]: runs next to an application, gives it a single plain Redis address, and hides node failures from it.
 
 mod config;
+mod handover;
 mod password_file;
+mod sockets;
 
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_kvserver::resp::{RespListener, RespOptions};
-use oarlock_node::{StartError, listen_on_all};
+use oarlock_node::StartError;
 use oarlock_raft::memory::{self, Watch};
 use oarlock_rpc::tcp::{Accepting, TlsClient};
 use oarlock_shards::node::gateway::{GatewayOptions, NodeAccess, RunningGateway};
@@ -16,7 +19,9 @@ use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 pub use self::config::GatewayConfig;
+use self::handover::{HandoverServer, Predecessor};
 use self::password_file::PasswordFile;
+use self::sockets::{Inherited, Listeners};
 use crate::error::Error;
 use crate::handle::{Handle, Stage};
 use crate::http;
@@ -29,6 +34,14 @@ const CLIENTS_FRACTION: u64 = 4;
 /// The interval of the checks in [`Parts::run`]. They do not run on the heartbeat thread, because reading a file may
 /// block.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// After a handover, a gateway keeps serving until none of its connections is younger than this. The successor serves
+/// new connections meanwhile, so no client waits.
+const RECENT_AFTER_HANDOVER: Duration = Duration::from_secs(10);
+
+/// The same for a gateway with the service manager's sockets. The time is shorter, because the next gateway starts only
+/// after this one has exited, and new connections wait until then.
+const RECENT_WITH_ACTIVATION: Duration = Duration::from_secs(2);
 
 /// One running gateway. Dropping it is a [`shutdown`](Self::shutdown) whose error is only logged.
 ///
@@ -63,15 +76,18 @@ pub struct Gateway {
 
 /// The components of a gateway, in the order in which they are dropped.
 ///
-/// The client listener (`_port`) must be dropped before `running`, which owns the connections to the nodes. While the
+/// The client listener (`port`) must be dropped before `running`, which owns the connections to the nodes. While the
 /// listener closes, it still needs those connections: for each queue element that a client has popped, it tells the
 /// cluster whether the element was delivered (ack) or must be put back (nack).
 struct Parts {
-    _http: Option<Accepting>,
-    _port: RespListener,
+    handover: Option<HandoverServer>,
+    http: Option<Accepting>,
+    port: RespListener,
     _following: Watch,
     running: RunningGateway,
     password_file: Option<PasswordFile>,
+    /// Whether the service manager keeps the listening sockets open after this gateway has exited.
+    is_activated: bool,
 }
 
 impl Gateway {
@@ -83,6 +99,17 @@ impl Gateway {
 
     /// Like [`start`](Self::start), with a new `handle` by which another thread can stop the gateway.
     pub fn start_with(config: GatewayConfig, handle: Handle) -> Result<Self, Error> {
+        Self::start_activated(config, handle, Vec::new())
+    }
+
+    /// Like [`start_with`](Self::start_with), with the listening `sockets` that a service manager has passed. `config`
+    /// must name the address of each of them.
+    #[doc(hidden)]
+    pub fn start_activated(
+        config: GatewayConfig,
+        handle: Handle,
+        sockets: Vec<OwnedFd>,
+    ) -> Result<Self, Error> {
         let config = config.checked()?;
         if !handle.take() {
             return Err(Error::Config(
@@ -92,7 +119,7 @@ impl Gateway {
 
         let _entered = handle.thread_supervisor().enter();
         handle.enter(Stage::Starting);
-        let (parts, client_addrs) = Parts::start(config)?;
+        let (parts, client_addrs, predecessor) = Parts::start(&config, &handle, sockets)?;
         let stopped = handle.clone();
         let failure = Arc::new(Mutex::new(None));
         let reported = Arc::clone(&failure);
@@ -101,15 +128,16 @@ impl Gateway {
             *reported.lock() = result.err();
             log::info!("stopped");
         });
-        Ok(Self {
-            handle,
-            client_addrs,
-            thread: Some(thread.map_err(StartError::Thread)?),
-            failure,
-        })
+        let thread = thread.map_err(StartError::Thread)?;
+
+        // This must be the last step, so that a failed start leaves the predecessor running.
+        if let Some(predecessor) = predecessor {
+            predecessor.release();
+        }
+        Ok(Self { handle, client_addrs, thread: Some(thread), failure })
     }
 
-    /// The bound addresses for Redis clients. A host name may resolve to several.
+    /// The bound TCP addresses for Redis clients. A host name may resolve to several.
     pub fn client_addrs(&self) -> &[SocketAddr] {
         &self.client_addrs
     }
@@ -119,7 +147,7 @@ impl Gateway {
         self.handle.clone()
     }
 
-    /// Waits until the gateway has stopped. Returns `Ok` if it was stopped through a [`Handle`], and
+    /// Waits until the gateway has stopped. Returns `Ok` if it was stopped through a [`Handle`] or by a handover, and
     /// [`Error::ClusterReplaced`] if it has stopped by itself after a restore.
     pub fn wait(mut self) -> Result<(), Error> {
         self.join()
@@ -152,18 +180,22 @@ impl Drop for Gateway {
 }
 
 impl Parts {
-    fn start(config: GatewayConfig) -> Result<(Self, Vec<SocketAddr>), Error> {
+    /// Also returns the TCP addresses for clients, and the gateway that this one replaces.
+    fn start(
+        config: &GatewayConfig,
+        handle: &Handle,
+        activated: Vec<OwnedFd>,
+    ) -> Result<(Self, Vec<SocketAddr>, Option<Predecessor>), Error> {
         let GatewayConfig {
             join,
-            client_addr,
             credentials,
             password_file,
             tls,
             client_password,
             name,
-            http_addr,
             wait,
-        } = config;
+            ..
+        } = config.clone();
         let mut access = NodeAccess::default();
         let tls =
             tls.map(TlsClient::load).transpose().map_err(|it| Error::Config(it.to_string()))?;
@@ -172,21 +204,6 @@ impl Parts {
             password_file.and_then(|path| PasswordFile::new(path, credentials.clone()));
         access.credentials = password_file.as_mut().and_then(PasswordFile::reload).or(credentials);
 
-        let listener = listen_on_all(&client_addr, None)?;
-        let addrs =
-            listener.local_addrs().map_err(|it| Error::io("cannot read a bound address", it))?;
-        if client_password.is_none() && addrs.iter().any(|it| !it.ip().to_canonical().is_loopback())
-        {
-            return Err(Error::Config(format!(
-                "every program that reaches {client_addr} would get the permissions of the gateway's user; listen on \
-                 127.0.0.1, or give the clients a password with --client-password-file"
-            )));
-        }
-
-        log::info!(
-            "the gateway {name} serves clients on {client_addr}, and joins {}",
-            join.join(", ")
-        );
         let clients_max = open_files::connection_limits(RespOptions::default().clients_max).clients;
         let no_threads = |reason| Error::io("cannot start the gateway's threads", reason);
         let options = GatewayOptions { name, join, access, request_timeout: wait };
@@ -195,12 +212,36 @@ impl Parts {
 
         let front = Arc::clone(running.front());
         let following = memory::watch(move || front.resize(&limits(clients_max)));
-        let http = http_addr.map(|address| http::gateway::open(&address, &running)).transpose()?;
+
+        let is_activated = !activated.is_empty();
+        let (predecessor, inherited) = inherit(config, &running, handle, activated)?;
+        let mut listeners = Listeners::open(config, inherited)?;
+        log_start(config);
+        let shared = if listeners.handover.is_some() { listeners.share() } else { Ok(Vec::new()) };
+        let shared =
+            shared.map_err(|reason| Error::io("cannot duplicate a listening socket", reason))?;
+
+        let http = listeners.http.map(|it| http::gateway::open(it, &running)).transpose()?;
+        let first = listeners.tcp.or_else(|| listeners.unix.take());
+        let first = first.expect("a checked configuration has an address for clients");
         let port =
-            RespListener::start(listener, Arc::clone(running.front()), None).map_err(no_threads)?;
-        let parts =
-            Self { _http: http, _port: port, _following: following, running, password_file };
-        Ok((parts, addrs))
+            RespListener::start(first, Arc::clone(running.front()), None).map_err(no_threads)?;
+        listeners.unix.map_or(Ok(()), |it| port.serve_unix_socket(it)).map_err(no_threads)?;
+        let handover = listeners.handover.zip(config.handover_socket.clone());
+        let handover = handover
+            .map(|(listener, path)| HandoverServer::start(listener, path, shared, handle.clone()));
+        let handover = handover.transpose().map_err(no_threads)?;
+
+        let parts = Self {
+            handover,
+            http,
+            port,
+            _following: following,
+            running,
+            password_file,
+            is_activated,
+        };
+        Ok((parts, listeners.client_addrs, predecessor))
     }
 
     /// Passes changes of the password on until `handle` is asked to stop or the cluster is replaced, and then stops the
@@ -214,8 +255,48 @@ impl Parts {
                 self.running.set_credentials(credentials);
             }
         }
+
+        let has_handed_over = self.handover.take().is_some_and(HandoverServer::close);
+        drop(self.http.take());
+        if has_handed_over {
+            self.port.shutdown_after_recent_connections(RECENT_AFTER_HANDOVER);
+        } else if self.is_activated {
+            self.port.shutdown_after_recent_connections(RECENT_WITH_ACTIVATION);
+        }
         Ok(())
     }
+}
+
+/// Returns the sockets of the service manager, or else those of the gateway that `running` is to replace.
+fn inherit(
+    config: &GatewayConfig,
+    running: &RunningGateway,
+    handle: &Handle,
+    activated: Vec<OwnedFd>,
+) -> Result<(Option<Predecessor>, Inherited), Error> {
+    if let Some(path) = &config.handover_socket
+        && config.takes_over
+        && activated.is_empty()
+    {
+        let connected = Predecessor::connect(path, running, handle).map_err(|reason| {
+            Error::io(format!("cannot take over from the gateway at {}", path.display()), reason)
+        })?;
+        if let Some((predecessor, sockets)) = connected {
+            return Ok((Some(predecessor), Inherited::from_predecessor(sockets)));
+        }
+    }
+    Ok((None, Inherited::from_service_manager(activated)))
+}
+
+fn log_start(GatewayConfig { name, client_addr, unix_socket, join, .. }: &GatewayConfig) {
+    let tcp = Some(client_addr.clone()).filter(|it| !it.is_empty());
+    let unix = unix_socket.as_ref().map(|it| it.path.display().to_string());
+    let addresses: Vec<_> = tcp.into_iter().chain(unix).collect();
+    log::info!(
+        "the gateway {name} serves clients on {}, and joins {}",
+        addresses.join(" and "),
+        join.join(", ")
+    );
 }
 
 /// Computes the options of the Redis front end from the current memory limit. A gateway uses a single event loop,

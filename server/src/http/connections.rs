@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_rpc::tcp::{Accepting, Listener};
 use oarlock_sync::threads::Thread;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 const CONNECTIONS_MAX: usize = 32;
 
@@ -23,8 +23,14 @@ const DISCARDED_BYTES_MAX: u64 = 64 << 10;
 
 const STACK_BYTES: usize = 256 << 10;
 
-/// The open connections, the oldest first.
-type Open = Mutex<VecDeque<Arc<TcpStream>>>;
+/// The open connections.
+#[derive(Default)]
+struct Open {
+    /// The oldest is the first.
+    sockets: Mutex<VecDeque<Arc<TcpStream>>>,
+    /// Predicate: `sockets` is empty.
+    closed: Condvar,
+}
 
 /// A socket whose reads and writes all fail after one deadline.
 pub(super) struct TimedSocket {
@@ -33,16 +39,28 @@ pub(super) struct TimedSocket {
     open: Arc<Open>,
 }
 
-/// Admits connections. Dropping this value closes those that are still open.
-struct Connections(Arc<Open>);
+/// Admits connections. Dropping this value closes those that are still open after `grace`.
+struct Connections {
+    open: Arc<Open>,
+    grace: Duration,
+}
 
 /// Calls `serve` for each connection to `listener`. Dropping the result closes the listener and all connections.
 pub(super) fn accept(
     listener: Listener,
     serve: impl Fn(&mut TimedSocket) -> io::Result<()> + Send + Sync + 'static,
 ) -> io::Result<Accepting> {
+    accept_with_grace(listener, Duration::ZERO, serve)
+}
+
+/// Like [`accept`], but dropping the result first waits for at most `grace` until the open connections have ended.
+pub(super) fn accept_with_grace(
+    listener: Listener,
+    grace: Duration,
+    serve: impl Fn(&mut TimedSocket) -> io::Result<()> + Send + Sync + 'static,
+) -> io::Result<Accepting> {
     let serve = Arc::new(serve);
-    let connections = Connections(Arc::default());
+    let connections = Connections { open: Arc::default(), grace };
     listener.accept("http-accept", move |socket| {
         let mut socket = connections.admit(socket);
         let serve = Arc::clone(&serve);
@@ -56,7 +74,7 @@ pub(super) fn accept(
 impl Connections {
     fn admit(&self, socket: TcpStream) -> TimedSocket {
         let socket = Arc::new(socket);
-        let mut sockets = self.0.lock();
+        let mut sockets = self.open.sockets.lock();
         sockets.push_back(Arc::clone(&socket));
         if sockets.len() > CONNECTIONS_MAX
             && let Some(oldest) = sockets.pop_front()
@@ -65,13 +83,17 @@ impl Connections {
             _ = oldest.shutdown(Shutdown::Both);
         }
         let deadline = Instant::now() + CONNECTION_TIME_MAX;
-        TimedSocket { socket, deadline, open: Arc::clone(&self.0) }
+        TimedSocket { socket, deadline, open: Arc::clone(&self.open) }
     }
 }
 
 impl Drop for Connections {
     fn drop(&mut self) {
-        for socket in self.0.lock().iter() {
+        let mut sockets = self.open.sockets.lock();
+        if !self.grace.is_zero() {
+            self.open.closed.wait_while_for(&mut sockets, |it| !it.is_empty(), self.grace);
+        }
+        for socket in &*sockets {
             // This fails only if the client has closed the connection already.
             _ = socket.shutdown(Shutdown::Both);
         }
@@ -124,6 +146,7 @@ impl Write for TimedSocket {
 
 impl Drop for TimedSocket {
     fn drop(&mut self) {
-        self.open.lock().retain(|other| !Arc::ptr_eq(other, &self.socket));
+        self.open.sockets.lock().retain(|other| !Arc::ptr_eq(other, &self.socket));
+        self.open.closed.notify_all();
     }
 }

@@ -1,19 +1,23 @@
 //! A gateway's HTTP address: `/livez`, `/readyz` and `/metrics`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use oarlock_rpc::tcp::Accepting;
+use oarlock_rpc::tcp::{Accepting, Listener};
 use oarlock_shards::node::gateway::RunningGateway;
 
 use super::message::{Request, Response, exchange};
 use super::routes::UNAVAILABLE;
-use super::{connections, listen, metrics};
+use super::{connections, metrics};
 use crate::error::Error;
 use crate::health::finding::capitalized;
 
-/// Serves HTTP at `address` until the result is dropped.
-pub(crate) fn open(address: &str, gateway: &RunningGateway) -> Result<Accepting, Error> {
-    let (listener, bound) = listen(address)?;
+/// How long a stopping gateway waits for the requests in progress, so that a restart fails no readiness probe.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
+
+/// Serves HTTP on `listener` until the result is dropped.
+pub(crate) fn open(listener: Listener, gateway: &RunningGateway) -> Result<Accepting, Error> {
+    let bound = listener.local_addr().map_err(|it| Error::io("cannot read a bound address", it))?;
     log::info!("the metrics are at http://{bound}/metrics");
 
     let front = Arc::clone(gateway.front());
@@ -29,6 +33,8 @@ pub(crate) fn open(address: &str, gateway: &RunningGateway) -> Result<Accepting,
             Response::text("404 Not Found", "The available paths are /livez, /readyz and /metrics.")
         }
     };
-    connections::accept(listener, move |socket| exchange(socket, &respond))
-        .map_err(|reason| Error::io("cannot start the thread for HTTP", reason))
+    connections::accept_with_grace(listener, SHUTDOWN_GRACE, move |socket| {
+        exchange(socket, &respond)
+    })
+    .map_err(|reason| Error::io("cannot start the thread for HTTP", reason))
 }

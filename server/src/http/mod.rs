@@ -60,7 +60,7 @@ pub(crate) struct HttpServer {
 }
 
 /// Binds `address`. Returns the listener and the address that was actually bound.
-fn listen(address: &str) -> Result<(Listener, SocketAddr), Error> {
+pub(crate) fn listen(address: &str) -> Result<(Listener, SocketAddr), Error> {
     let listener = Listener::bind(address).map_err(|error| {
         Error::Config(format!(
             "cannot listen on {address}: {error}; give --http-addr a free port, and an address \

@@ -60,6 +60,7 @@ use crate::reports;
 use crate::reports::reporter::Reporter;
 use crate::reports::rounds::Rounds;
 use crate::tls::Tls;
+use crate::unix_socket;
 
 /// Runs a node until `handle` stops it, or until it cannot go on.
 #[expect(
@@ -85,6 +86,8 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     let client_listener = listen(&own.client_addr)?;
     let sentinel_listener = config.sentinel_addr.as_deref().map(listen).transpose()?;
     tls.bind(config.listen_host.as_deref())?;
+    let unix_listener =
+        config.unix_socket.as_ref().map(|it| unix_socket::listen(&it.path, it.mode)).transpose()?;
     let (mut cluster, persister, peer_listener) = Site::prepare(&site)?.split();
     discovery.as_mut().map_or(Ok(()), |discovery| discovery.complete(&mut cluster))?;
     exposure::close_to_others(&config.dir);
@@ -175,6 +178,9 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     let as_sentinel = sentinel_listener.map_or(Ok(()), |listener| resp.serve_as_sentinel(listener));
     as_sentinel
         .map_err(|reason| Error::io("cannot start the threads for Sentinel clients", reason))?;
+    let on_unix_socket = unix_listener.map_or(Ok(()), |listener| resp.serve_unix_socket(listener));
+    on_unix_socket
+        .map_err(|reason| Error::io("cannot start the thread for the Unix socket", reason))?;
     let naming_section = Arc::clone(&naming).start(heartbeat);
 
     log_start(config, &serving);
@@ -220,6 +226,9 @@ fn log_start(config: &Config, Serving { id, cluster_id, client_addrs, peer_addrs
         joined(peer_addrs),
         config.dir.display()
     );
+    if let Some(socket) = &config.unix_socket {
+        log::info!("this node also serves clients on {}", socket.path.display());
+    }
     if let Some(addr) = &config.sentinel_addr {
         log::info!("this node is a Sentinel on {addr}");
     }

@@ -18,6 +18,7 @@ use crate::cmd::shared::member::parse_member;
 use crate::cmd::shared::node_tls::NodeTls;
 use crate::cmd::shared::process::logging::LogArgs;
 use crate::cmd::shared::settings;
+use crate::cmd::shared::unix_socket::{UnixSocketArgs, check_client_address};
 
 /// Run one node of a cluster. Use the same command line to restart it.
 #[derive(clap::Args)]
@@ -39,8 +40,10 @@ pub(crate) struct Args {
     /// machine, and cluster-aware clients are told only its port. With --members the default is
     /// the peer address with a port that is 100 lower: 7001.
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "list",
-          value_parser = check_address)]
+          value_parser = check_client_address)]
     client_addr: Option<String>,
+    #[command(flatten)]
+    unix: UnixSocketArgs,
     /// The address at which the other nodes reach this one, as given in their --peer flags. They
     /// cannot connect to 0.0.0.0: see --listen-host. With --members the default is this machine's
     /// address in that list.
@@ -161,6 +164,7 @@ impl Args {
         let mut config = Config::new(&self.dir, self.membership());
         config.listen_host.clone_from(&self.listen_host);
         config.sentinel_addr.clone_from(&self.sentinel_addr);
+        config.unix_socket = self.unix.config();
         config.shows_one_master = self.one_master;
         config.http_addr.clone_from(&self.http_addr);
         config.may_bootstrap = !(self.no_bootstrap || self.founded);

@@ -13,3 +13,4 @@ pub(crate) mod node_tls;
 pub(crate) mod process;
 pub(crate) mod settings;
 pub(crate) mod shell;
+pub(crate) mod unix_socket;

@@ -1,5 +1,7 @@
 //! Process-wide concerns: the exit code, logging, memory, signals and the service manager.
 
+#[cfg(target_os = "linux")]
+pub(crate) mod activation;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod allocator;
 pub(crate) mod exit_code;

@@ -27,11 +27,12 @@ use oarlock_server::text;
 const PREFIX: &str = "OARLOCK_";
 
 /// Common `redis.conf` directives, each with advice on what to use instead.
-const REDIS_SETTINGS: [(&str, &str); 7] = [
+const REDIS_SETTINGS: [(&str, &str); 8] = [
     ("aclfile", "name that file as users-file"),
     ("requirepass", "put the password into a file, and name that as password-file"),
     ("port", "give host and port as client-addr"),
     ("bind", "give host and port as client-addr"),
+    ("unixsocketperm", "give the mode as unix-socket-mode"),
     ("maxmemory", "set it for the whole cluster with CONFIG SET maxmemory"),
     ("appendonly", "remove it, since every write is durable"),
     ("save", "remove it, since every write is durable; for backups, give backup-dir"),
