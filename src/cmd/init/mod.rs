@@ -337,7 +337,7 @@ fn next_steps(dir: &Path, machines: &Machines, settings: &Settings, is_new: bool
          keeps its users.\nCopy the folder {folder} to each machine, and type there:\n\n{start}{bootstrap}\n\n{check}\n\n\
          Copy the folder {gateway} to each machine of your applications, and type there:\n\n  \
          sudo install -D -g oarlock-gateway -m 640 -t /etc/oarlock-gateway gateway/*\n  \
-         sudo systemctl enable --now oarlock-gateway\n\n\
+         sudo systemctl enable --now oarlock-gateway.socket oarlock-gateway\n\n\
          Applications then connect to redis://127.0.0.1:6379, and notice no failure of a node.\n\
          Without a gateway they connect to {scheme}://app:PASSWORD@{addr}, with the password in {password}{trust}.\n\
          Keep {} safe. It has the only copy of the passwords, and the key that renews the certificate.",
