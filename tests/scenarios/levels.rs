@@ -44,9 +44,9 @@ fn one_node_holds_back_the_feature_level_of_all_groups_until_its_hold_is_removed
 
     nodes.terminate(3);
     nodes.start_node_through(3, &[]);
-    let risen = json!({"1": 4, "2": 4});
+    let risen = json!({"1": 5, "2": 5});
     wait_for("both groups rise", || (nodes.full_status(1)?["group_levels"] == risen).then_some(()));
-    wait_for("INFO has it", || info(&nodes, 1).contains("raft_level:4\r").then_some(()));
+    wait_for("INFO has it", || info(&nodes, 1).contains("raft_level:5\r").then_some(()));
     assert_eq!(run_ok(&["get", "k", "--addr", &addr]), "v\n");
 }
 
@@ -66,7 +66,7 @@ fn a_new_cluster_refuses_a_node_of_a_lower_level_and_its_backup_keeps_the_level(
     let new = nodes.new_place();
     nodes.start_node_through(new, &holding());
     let error = run_err(&["member", "add", &nodes.member(new), "--addr", &addr]);
-    assert!(error.contains("at level 4, but node 4 holds level 1"), "{error}");
+    assert!(error.contains("at level 5, but node 4 holds level 1"), "{error}");
     assert!(!run_ok(&["member", "list", "--addr", &addr]).contains("learner"));
 
     // The restored node runs with `--hold-level 1`, so it cannot raise the feature level itself. A
@@ -74,12 +74,12 @@ fn a_new_cluster_refuses_a_node_of_a_lower_level_and_its_backup_keeps_the_level(
     let restored = nodes.new_place();
     let dir = nodes.dir_of(restored).display().to_string();
     run_ok(&["backup", &dir, "--addr", &addr]);
-    assert_eq!(run_ok(&["log", "dump", &dir]).matches(": raises the level to 4\n").count(), 1);
+    assert_eq!(run_ok(&["log", "dump", &dir]).matches(": raises the level to 5\n").count(), 1);
     run_ok(&["log", "new-cluster", &dir, &nodes.member(restored)]);
     nodes.start_node_through(restored, &holding());
     assert_eq!(run_ok(&["get", "k", "--addr", &nodes.client_addr(restored)]), "v\n");
     let status = run_ok(&["status", "--addr", &nodes.client_addr(restored)]);
-    assert!(status.contains("holds level 1 in vain: the cluster is at level 4"), "{status}");
+    assert!(status.contains("holds level 1 in vain: the cluster is at level 5"), "{status}");
 }
 
 #[virtual_time::test]

@@ -10,7 +10,7 @@ use crate::support::processes::{Nodes, info_number, wait_for};
 fn cluster_with(settings: &str) -> (Nodes, redis::Connection) {
     let nodes = Nodes::start();
     let mut redis = nodes.redis(nodes.leader() % 3 + 1);
-    // Only the highest level has this setting.
+    // This setting needs feature level 4.
     let line = format!("CONFIG SET reserve-keys notes:* {settings}");
     let line = line.trim_end();
     wait_for("the level has risen", || query::<()>(&mut redis, line).ok());

@@ -13,6 +13,7 @@
 //! `shards/src/node/tests` check it for clusters with several groups.
 
 pub(crate) mod costs;
+mod four;
 mod one;
 mod rules;
 pub(crate) mod sizes;
@@ -42,8 +43,11 @@ impl Level {
     /// The level of release 0.4.0.
     pub const FOUR: Self = Self(4);
 
+    /// The level of release 0.5.0.
+    pub const FIVE: Self = Self(5);
+
     /// The highest level that this build knows.
-    pub const HIGHEST: Self = Self::FOUR;
+    pub const HIGHEST: Self = Self::FIVE;
 
     /// The level with this number, which this build may not know. Numbers begin at 1.
     pub const fn new(number: u32) -> Self {
@@ -64,6 +68,7 @@ impl Level {
             Self::TWO => Some("0.2.0"),
             Self::THREE => Some("0.3.0"),
             Self::FOUR => Some("0.4.0"),
+            Self::FIVE => Some("0.5.0"),
             _ => None,
         }
     }
@@ -83,6 +88,7 @@ impl Level {
             Self::ONE => &one::RULES,
             Self::TWO => &two::RULES,
             Self::THREE => &three::RULES,
+            Self::FOUR => &four::RULES,
             _ => &rules::RULES,
         }
     }

@@ -190,8 +190,8 @@ mod tests {
     fn the_note_names_each_node_that_holds_back_the_level_and_the_fix() {
         let old = NodeLevels { report: LevelReport::of_first_release(), ..node(None, &[1]) };
         let held = node(Some(Level::ONE), &[1]);
-        let expected = "The cluster is at level 1, and rises to 4 when all nodes agree: \
-             node 2 runs version 0.1.0 (upgrade it to 0.4.0); \
+        let expected = "The cluster is at level 1, and rises to 5 when all nodes agree: \
+             node 2 runs version 0.1.0 (upgrade it to 0.5.0); \
              node 3 holds level 1 (start it without `--hold-level`); \
              node 4 does not answer (start it, or if it is gone for good, type \
              `oarlock member remove 4`).";
@@ -202,12 +202,12 @@ mod tests {
     #[test]
     fn at_the_highest_level_only_a_lagging_group_or_a_late_hold_gets_a_note() {
         let lagging_node = Some(node(None, &[1, 1]));
-        assert!(levels([Some(node(None, &[4, 4])), lagging_node, None]).notes().is_empty());
+        assert!(levels([Some(node(None, &[5, 5])), lagging_node, None]).notes().is_empty());
 
-        let levels = levels([Some(node(Some(Level::ONE), &[4, 1]))]);
+        let levels = levels([Some(node(Some(Level::ONE), &[5, 1]))]);
         let notes = levels.notes();
         assert!(notes[0].starts_with("Group 2 is at level 1"), "{notes:?}");
         assert!(notes[1].starts_with("Node 1 holds level 1 in vain"), "{notes:?}");
-        assert_eq!(levels.cells(1).unwrap()[1], "4,1");
+        assert_eq!(levels.cells(1).unwrap()[1], "5,1");
     }
 }

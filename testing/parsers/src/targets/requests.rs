@@ -16,7 +16,7 @@ use crate::input::{choose, joined, pieces};
 use crate::store::{Replica, op_of};
 use crate::test_data::data_dialogues;
 
-const LEVELS: [Level; 4] = [Level::FOUR, Level::THREE, Level::TWO, Level::ONE];
+const LEVELS: [Level; 5] = [Level::FIVE, Level::FOUR, Level::THREE, Level::TWO, Level::ONE];
 
 /// Only one in this many recorded command sequences (dialogues) becomes a seed. The `commands` target already uses all
 /// of them.
