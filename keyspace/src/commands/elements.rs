@@ -132,7 +132,7 @@ impl Wait {
     /// Parses the blocking arguments of `command key [key …] timeout`.
     pub(crate) fn parse_pop(arguments: &[Bytes]) -> Option<Self> {
         let timeout = parse_timeout(arguments.last()?).ok()?;
-        Some(Self { timeout, keys: 1..arguments.len() - 1, takes: 1, group: None })
+        Some(Self { timeout, keys: 1..arguments.len() - 1, takes: 1, group: None, claims: false })
     }
 
     /// Parses the blocking arguments of `command timeout key-count key [key …] end [COUNT count]`.
@@ -146,7 +146,7 @@ impl Wait {
         let timeout = parse_timeout(timeout).ok()?;
         let pop = MultiPop::parse(Args::of("", rest), parse_end).ok()?;
         let keys = FIRST_KEY..FIRST_KEY + pop.keys.len();
-        Some(Self { timeout, keys, takes: pop.count, group: None })
+        Some(Self { timeout, keys, takes: pop.count, group: None, claims: false })
     }
 }
 

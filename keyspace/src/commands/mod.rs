@@ -56,6 +56,8 @@ pub use error::{CommandError, quoted};
 pub use properties::{Category, Flag, Group, KeyFlag};
 pub use routing::{Merge, Routing, Scope};
 pub use spec::{Arity, CommandId, Keys, ReplySize, Spec, ToOperation};
+#[doc(hidden)]
+pub use stream::options::level_of_options;
 pub use table::Table;
 pub use waiting::call::{Attempt, Finding, WaitingCall};
 pub use waiting::row::{AwaitedKey, Waiting};
@@ -99,6 +101,7 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         sorted_set::read::COMMANDS,
         sorted_set::remove::COMMANDS,
         stream::claim::COMMANDS,
+        stream::delete::COMMANDS,
         stream::edit::COMMANDS,
         stream::info::COMMANDS,
         stream::pending::COMMANDS,

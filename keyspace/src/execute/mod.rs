@@ -326,7 +326,10 @@ fn run_command(
     may_write: bool,
 ) -> CommandResult<Outcome> {
     let command = context.commands.resolve_at(context.data.level(), arguments)?;
-    if !may_write && let Some((waiting, wait)) = command.waiting.zip(command.wait_of(arguments)) {
+    if !may_write
+        && let Some((waiting, wait)) = command.waiting.zip(command.wait_of(arguments))
+        && (!wait.claims || context.data.rules().has_stream_options_of_redis_8)
+    {
         let reply = if command.writes() { Reply::Null } else { context.run(command, arguments)? };
         return match reply {
             Reply::Null | Reply::NullArray => {

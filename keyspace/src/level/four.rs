@@ -6,4 +6,4 @@
 
 use super::rules::{self, Rules};
 
-pub(super) const RULES: Rules = Rules { ..rules::RULES };
+pub(super) const RULES: Rules = Rules { has_stream_options_of_redis_8: false, ..rules::RULES };

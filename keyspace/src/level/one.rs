@@ -36,6 +36,7 @@ pub(super) const RULES: Rules = Rules {
     restores_only_strings: true,
     restores_all_dialects: false,
     has_options_of_redis_7_4: false,
+    has_stream_options_of_redis_8: false,
     checks_permissions_by_options: false,
     restores_expiring_fields: false,
     can_evict: false,

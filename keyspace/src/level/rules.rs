@@ -89,6 +89,8 @@ pub struct Rules {
     pub(crate) restores_all_dialects: bool,
     /// Whether `HSCAN` takes `NOVALUES`, and `XREAD` the id `+`.
     pub(crate) has_options_of_redis_7_4: bool,
+    /// Whether `XADD` and `XTRIM` take `KEEPREF`, `DELREF` and `ACKED`, and `XREADGROUP` takes `CLAIM`.
+    pub(crate) has_stream_options_of_redis_8: bool,
     /// Whether a `BITFIELD` with only `GET` operations needs no write permission, and the error for a denied `SORT`
     /// names the option that was denied.
     pub(crate) checks_permissions_by_options: bool,
@@ -135,6 +137,7 @@ pub(super) const RULES: Rules = Rules {
     restores_only_strings: false,
     restores_all_dialects: true,
     has_options_of_redis_7_4: true,
+    has_stream_options_of_redis_8: true,
     checks_permissions_by_options: true,
     restores_expiring_fields: true,
     can_evict: true,

@@ -1,8 +1,8 @@
 //! The bytes that a command is charged for holding a value of each type in memory.
 //!
 //! A cost never uses the `size_of` of a struct, enum or pointer, because that depends on the compiler and the
-//! processor, and changes with the type's fields. These constants are the sizes in the build of release 0.2.0, and they
-//! are part of every feature level.
+//! processor, and changes with the type's fields. These constants are the sizes in the build that introduced them, and
+//! they are part of every feature level.
 
 /// A rank, a position or a hash.
 pub(crate) const NUMBER_BYTES: usize = 8;
@@ -23,6 +23,12 @@ pub(crate) const SCORED_BYTES: usize = 24;
 pub(crate) const SORT_ITEM_BYTES: usize = 48;
 
 pub(crate) const STREAM_ID_BYTES: usize = 16;
+
+/// A copy of a consumer group's own fields.
+pub(crate) const CONSUMER_GROUP_BYTES: usize = 64;
+
+/// An iterator over the pending entries of a consumer group.
+pub(crate) const PENDING_CURSOR_BYTES: usize = 512;
 
 /// The record of an entry that a consumer has not acknowledged.
 pub(crate) const PENDING_BYTES: usize = 40;

@@ -94,6 +94,22 @@ impl Worker {
 }
 
 #[virtual_time::test]
+fn a_blocked_claim_of_a_clerk_returns_when_an_entry_becomes_idle() {
+    let cluster = Cluster::new(1, KvOptions::default());
+    let mut clerk = cluster.clerk("a");
+    let mut run = |line: &str| clerk.command(line.split(' ')).unwrap();
+    run("XADD log 1 f v");
+    run("XGROUP CREATE log g 0");
+    run("XREADGROUP GROUP g stalled STREAMS log >");
+
+    let began = Instant::now();
+    run("XREADGROUP GROUP g rescuer BLOCK 20000 CLAIM 2000 STREAMS log >");
+    let waited = began.elapsed();
+    assert!((1500..3000).contains(&waited.as_millis()), "{waited:?}");
+    assert_eq!(run("XGROUP DELCONSUMER log g rescuer"), Value::Integer(1));
+}
+
+#[virtual_time::test]
 fn clerks_and_local_clients_read_replies_of_every_shape() {
     let cluster = Cluster::new(1, KvOptions::default());
     let mut clerk = cluster.clerk("a");

@@ -1,8 +1,10 @@
 //! The commands that add entries to a stream, and remove them.
 
 use super::id::{StreamId, invalid_id};
+use super::references::ReferencePolicy;
 use super::value::{STREAM, Stream, no_such_key, now_millis};
 use crate::commands::prelude::*;
+use crate::level::Rules;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -59,17 +61,32 @@ enum Keep {
     From(StreamId),
 }
 
-/// The options `MAXLEN | MINID [= | ~] threshold [LIMIT count]`.
+/// The options `MAXLEN | MINID [= | ~] threshold [LIMIT count]` and `KEEPREF | DELREF | ACKED`.
 #[derive(Default)]
 struct Trimming {
     keep: Option<Keep>,
     is_approximate: bool,
     limit: Option<usize>,
+    policy: Option<ReferencePolicy>,
+    /// Whether the feature level has the options that set `policy`.
+    takes_policy: bool,
 }
 
 impl Trimming {
+    fn new(rules: &Rules) -> Self {
+        Self { takes_policy: rules.has_stream_options_of_redis_8, ..Self::default() }
+    }
+
     /// Consumes the next argument and its values if it is a trimming option. Returns whether it was one.
     fn take_option(&mut self, args: &mut Args<'_>) -> CommandResult<bool> {
+        if self.takes_policy && self.policy.is_none() {
+            self.policy = args.rest().first().and_then(|option| ReferencePolicy::parse(option));
+            if self.policy.is_some() {
+                args.take()?;
+                return Ok(true);
+            }
+        }
+
         let [option, _, ..] = args.rest() else { return Ok(false) };
         let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
         if !is(b"MAXLEN") && !is(b"MINID") && !is(b"LIMIT") {
@@ -123,9 +140,28 @@ impl Trimming {
             None | Some(0) => surplus,
             Some(limit) => surplus.min(limit),
         };
-        stream.trim(count)?;
+        match self.policy.unwrap_or_default() {
+            ReferencePolicy::Keep => stream.trim(count)?,
+            ReferencePolicy::Delete => stream.trim_with_references(count)?,
+            ReferencePolicy::OnlyAcknowledged => {
+                // `MAXLEN` makes up for each entry that must stay by removing a newer one.
+                let has_id_bound = matches!(self.keep, Some(Keep::From(_)));
+                let end = if has_id_bound { surplus } else { stream.len() };
+                return stream.trim_acknowledged(end, count);
+            }
+        }
         Ok(count)
     }
+}
+
+/// Whether the options of `XADD` or `XTRIM` include `KEEPREF`, `DELREF` or `ACKED`. `args` begin after the key.
+pub(super) fn has_reference_policy(mut args: Args<'_>) -> bool {
+    let mut trimming = Trimming::new(Level::HIGHEST.rules());
+    let is_flag = |option: &Bytes| option.eq_ignore_ascii_case(b"NOMKSTREAM");
+    while trimming.take_option(&mut args).unwrap_or(false)
+        || args.take_optional().is_some_and(is_flag)
+    {}
+    trimming.policy.is_some()
 }
 
 /// Takes an integer. A negative one fails with `message`.
@@ -184,7 +220,7 @@ impl NewId {
 /// `XADD key [NOMKSTREAM] [trimming] * | id field value [field value …]`
 fn xadd(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
-    let mut trimming = Trimming::default();
+    let mut trimming = Trimming::new(context.data.rules());
     let mut may_create = true;
     let new_id = loop {
         if trimming.take_option(&mut args)? {
@@ -222,10 +258,10 @@ fn xadd(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(id.into())
 }
 
-/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`
+/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]`
 fn xtrim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
-    let mut trimming = Trimming::default();
+    let mut trimming = Trimming::new(context.data.rules());
     while trimming.take_option(&mut args)? {}
     args.finish()?;
     trimming.check(true)?;

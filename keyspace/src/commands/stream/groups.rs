@@ -17,6 +17,7 @@
 //! varint is a prefix of another, so all keys that begin with the same group's number are adjacent in the tree. The
 //! same holds for the keys of one consumer's pending entries.
 
+use std::collections::BinaryHeap;
 use std::ops::{Range, RangeInclusive};
 
 use smallvec::SmallVec;
@@ -66,13 +67,15 @@ pub(crate) struct Consumer<'n> {
 
 /// An entry that was delivered to a consumer and has not been acknowledged. It may since have been deleted from the
 /// stream.
-#[derive(Clone, Copy)]
+///
+/// Pending entries compare by delivery time and then by id, which is the order in which `XREADGROUP` claims them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Pending {
+    /// The Unix time of its last delivery.
+    pub(crate) delivered_millis: u64,
     pub(crate) id: StreamId,
     /// The number of its consumer.
     pub(crate) owner: u64,
-    /// The Unix time of its last delivery.
-    pub(crate) delivered_millis: u64,
     pub(crate) delivery_count: u64,
 }
 
@@ -112,7 +115,7 @@ impl<'n> Consumer<'n> {
 impl Pending {
     fn decode(id: StreamId, mut value: &[u8]) -> Self {
         let [owner, delivered_millis, delivery_count] = [(); 3].map(|()| take_varint(&mut value));
-        Self { id, owner, delivered_millis, delivery_count }
+        Self { delivered_millis, id, owner, delivery_count }
     }
 
     /// The time since its last delivery.
@@ -143,6 +146,18 @@ impl<'a> Stream<'a> {
     ) -> Result<impl ExactSizeIterator<Item = Result<ConsumerGroup<'_>, OpError>>, OpError> {
         let elements = self.body.groups.range(&self.chunks, self.ranks_with_prefix(GROUPS)?);
         Ok(elements.map(|it| it.map(|it| ConsumerGroup::decode(&it.key[GROUPS.len()..], it.value))))
+    }
+
+    /// Copies of all groups that do not borrow the stream, so that the caller can change their pending entries. The
+    /// copies lack their names, and must not be [put](Self::put_group).
+    pub(super) fn unnamed_groups(&self) -> Result<Vec<ConsumerGroup<'static>>, OpError> {
+        let mut groups = Vec::new();
+        for group in self.groups()? {
+            let ConsumerGroup { number, last_id, entries_read, .. } = group?;
+            self.chunks.budget().charge(Work::NewElement { len: sizes::CONSUMER_GROUP_BYTES })?;
+            groups.push(ConsumerGroup { name: &[], number, last_id, entries_read });
+        }
+        Ok(groups)
     }
 
     /// Adds a group without consumers. No group may have this name yet.
@@ -314,6 +329,41 @@ impl Stream<'_> {
         OpError,
     > {
         self.pending_in(group, owner, StreamId::MIN..=StreamId::MAX)
+    }
+
+    /// The `count` pending entries that have been idle for the longest, in the order of their delivery times. Entries
+    /// that were deleted from the stream, or for which `is_wanted` is false, are skipped.
+    ///
+    /// Pending entries are sorted only by id, so this reads all of them. An index by time would avoid that, but every
+    /// delivery and acknowledgement would have to update it, also in groups that never claim entries this way.
+    pub(super) fn longest_idle(
+        &self,
+        group: &ConsumerGroup<'_>,
+        count: usize,
+        is_wanted: impl Fn(Pending) -> bool,
+    ) -> Result<Vec<Pending>, OpError> {
+        let budget = self.chunks.budget();
+
+        // The top of the heap is the most recently delivered of the entries that have been chosen so far.
+        let mut chosen = BinaryHeap::new();
+        for pending in self.all_pending(group, None)? {
+            let pending = pending?;
+            let is_full = chosen.len() >= count;
+            let is_too_recent = is_full && chosen.peek().is_none_or(|latest| pending > *latest);
+            if is_too_recent || !is_wanted(pending) || self.entry(pending.id)?.is_none() {
+                continue;
+            }
+
+            if is_full {
+                chosen.pop();
+            } else {
+                budget.charge(Work::NewElement { len: sizes::PENDING_BYTES })?;
+            }
+            chosen.push(pending);
+        }
+
+        budget.charge(Work::Sort { count: chosen.len(), len: 0 })?;
+        Ok(chosen.into_sorted_vec())
     }
 
     /// Makes an entry pending, or changes it. Its owner must be a consumer of the group.

@@ -13,6 +13,9 @@ use crate::commands::prelude::*;
 /// retried requests.
 const ROOM_DIVISOR: usize = 8;
 
+/// Each entry uses at least this much reply space.
+const ENTRY_BYTES_MIN: usize = 64;
+
 /// The reply space for the entries of one stream.
 #[derive(Clone, Copy)]
 pub(super) struct Portion {
@@ -47,6 +50,11 @@ impl Portion {
             }
             result => result,
         }
+    }
+
+    /// An upper bound on the number of entries in this portion.
+    pub(super) fn len_max(self) -> usize {
+        self.bytes / ENTRY_BYTES_MIN + 1
     }
 
     /// Limits `entries` to this portion. The iterator always yields the first entry. It stops once the replies that the

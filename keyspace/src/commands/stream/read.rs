@@ -48,7 +48,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
 
 /// `XREAD [COUNT count] [BLOCK millis] STREAMS key [key …] id [id …]`
 fn xread(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
-    let request = Request::parse(args)?;
+    let request = Request::parse(args, context.data.rules())?;
     let data = &context.data;
     let found = Portion::all_or_some(data, request.keys.len(), |it| read(data, &request, it))?;
     Ok(reply_by_key(found, context.protocol))
@@ -80,9 +80,9 @@ fn read(
     Ok(found)
 }
 
-/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK millis] [NOACK] STREAMS key [key …] id [id …]`
+/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK millis] [CLAIM millis] [NOACK] STREAMS key [key …] id [id …]`
 fn xreadgroup(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
-    let request = Request::parse(args)?;
+    let request = Request::parse(args, context.data.rules())?;
     let data = &context.data;
     let GroupRead { found, closed, events } =
         Portion::all_or_some(data, request.keys.len(), |it| read_for_group(data, &request, it))?;
@@ -161,18 +161,76 @@ struct Reader<'s, 'a> {
 }
 
 impl Reader<'_, '_> {
-    /// Delivers entries that the group has not read yet, if there are any.
+    /// Serves the id `>`. Returns `None` if there is nothing to deliver.
     fn read_new(&mut self, request: &Request<'_>) -> Result<Option<Reply>, OpError> {
-        let ranks = self.stream.ranks_after(self.group.last_id)?;
-        if ranks.is_empty() {
-            return Ok(None);
+        let mut replies = Items::default();
+        if let Some(idle_millis_min) = request.claim_idle_millis {
+            self.claim_idle(idle_millis_min, request.count, &mut replies)?;
+        }
+        if replies.len() < request.count {
+            self.deliver_unread(request, &mut replies)?;
+        }
+        Ok((!replies.is_empty()).then(|| replies.into_array()))
+    }
+
+    /// Takes over at most `count` pending entries that have been idle for `idle_millis_min`, and appends them to
+    /// `replies`. As in Redis, they stay pending even with `NOACK`.
+    fn claim_idle(
+        &mut self,
+        idle_millis_min: u64,
+        count: usize,
+        replies: &mut Items,
+    ) -> Result<(), OpError> {
+        let now_millis = self.consumer.seen_millis;
+        let is_idle = |pending: Pending| pending.idle_millis(now_millis) >= idle_millis_min;
+        let count = count.min(self.portion.len_max());
+        let idle = self.stream.longest_idle(&self.group, count, is_idle)?;
+
+        let budget = self.stream.chunks.budget();
+        let mut claimed_count = 0;
+        for pending in self.portion.of(idle.iter(), budget) {
+            let entry = self.stream.entry(pending.id)?.expect("deleted entries were skipped");
+            let idle_millis = pending.idle_millis(now_millis);
+            replies.push(entry.claim_reply(budget, idle_millis, pending.delivery_count)?);
+            claimed_count += 1;
         }
 
+        for pending in idle.into_iter().take(claimed_count) {
+            let claimed = Pending {
+                delivered_millis: now_millis,
+                id: pending.id,
+                owner: self.consumer.number,
+                delivery_count: pending.delivery_count.saturating_add(1),
+            };
+            self.stream.put_pending(&self.group, claimed)?;
+            self.consumer.active_millis = Some(now_millis);
+        }
+        Ok(())
+    }
+
+    /// Delivers entries that the group has not read yet, until `replies` has as many as the request allows.
+    fn deliver_unread(
+        &mut self,
+        request: &Request<'_>,
+        replies: &mut Items,
+    ) -> Result<(), OpError> {
+        let ranks = self.stream.ranks_after(self.group.last_id)?;
+        if ranks.is_empty() {
+            return Ok(());
+        }
+
+        let budget = self.stream.chunks.budget();
         let mut ids = Vec::new();
-        let entries = self.stream.entries(ranks).take(request.count);
-        let entries = self.portion.of(entries, self.stream.chunks.budget());
-        let entries = entries.inspect(|entry| ids.extend(entry.as_ref().map(|entry| entry.id)));
-        let reply = self.stream.reply_of(entries)?;
+        let entries = self.stream.entries(ranks).take(request.count - replies.len());
+        for entry in self.portion.of(entries, budget) {
+            let entry = entry?;
+            ids.push(entry.id);
+            replies.push(if request.claim_idle_millis.is_some() {
+                entry.claim_reply(budget, 0, 0)?
+            } else {
+                entry.reply(budget)?
+            });
+        }
 
         let summary = StreamSummary::of(self.stream)?;
         let now_millis = self.consumer.seen_millis;
@@ -181,13 +239,12 @@ impl Reader<'_, '_> {
             summary.advance(&mut self.group, id);
             if request.needs_ack {
                 let pending =
-                    Pending { id, owner, delivered_millis: now_millis, delivery_count: 1 };
+                    Pending { delivered_millis: now_millis, id, owner, delivery_count: 1 };
                 self.stream.put_pending(&self.group, pending)?;
                 self.consumer.active_millis = Some(now_millis);
             }
         }
-        self.stream.put_group(&self.group)?;
-        Ok(Some(reply))
+        self.stream.put_group(&self.group)
     }
 
     /// Redelivers the consumer's pending entries. An entry that has been deleted from the stream is returned without

@@ -27,6 +27,8 @@ pub(super) struct Request<'a> {
     pub(super) count: usize,
     /// Whether delivered entries become pending, which they do without `NOACK`.
     pub(super) needs_ack: bool,
+    /// `CLAIM`: a read of new entries first takes over the pending entries that have been idle for this long.
+    pub(super) claim_idle_millis: Option<u64>,
 }
 
 /// The option `GROUP`.
@@ -39,17 +41,25 @@ pub(super) struct ReaderNames<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub(super) fn parse(mut args: Args<'a>) -> CommandResult<Self> {
+    pub(super) fn parse(mut args: Args<'a>, rules: &Rules) -> CommandResult<Self> {
         let has_group = args.command() == "xreadgroup";
         let argument_count = 1 + args.rest().len();
         let mut block = None;
         let mut reader = None;
         let mut count = usize::MAX;
         let mut needs_ack = true;
+        let mut claim_idle_millis = None;
         loop {
             let option = args.take_keyword().ok_or(CommandError::Syntax)?;
             match option.as_slice() {
                 b"BLOCK" => block = Some(parse_block(args.take()?)?),
+                b"CLAIM" if rules.has_stream_options_of_redis_8 => {
+                    let argument = args.take()?;
+                    if !has_group {
+                        return Err(needs_group(&option));
+                    }
+                    claim_idle_millis = Some(parse_idle_millis(argument)?);
+                }
                 b"COUNT" => count = parse_limit(args.take()?)?,
                 b"GROUP" => {
                     let group_position = argument_count - args.rest().len();
@@ -61,10 +71,7 @@ impl<'a> Request<'a> {
                 _ => return Err(CommandError::Syntax),
             }
             if !has_group && (reader.is_some() || !needs_ack) {
-                let option = option.escape_ascii();
-                return Err(CommandError::new(format!(
-                    "The {option} option is only supported by XREADGROUP. You called XREAD instead."
-                )));
+                return Err(needs_group(&option));
             }
         }
 
@@ -80,8 +87,21 @@ impl<'a> Request<'a> {
         if has_group && reader.is_none() {
             return Err(CommandError::new("Missing GROUP option for XREADGROUP"));
         }
-        Ok(Self { block, reader, keys, ids, count, needs_ack })
+        Ok(Self { block, reader, keys, ids, count, needs_ack, claim_idle_millis })
     }
+}
+
+fn needs_group(option: &[u8]) -> CommandError {
+    let option = option.escape_ascii();
+    CommandError::new(format!(
+        "The {option} option is only supported by XREADGROUP. You called XREAD instead."
+    ))
+}
+
+fn parse_idle_millis(argument: &[u8]) -> CommandResult<u64> {
+    let millis = parse_integer(argument)
+        .ok_or_else(|| CommandError::new("min-idle-time is not an integer or out of range"))?;
+    u64::try_from(millis).map_err(|_| CommandError::new("min-idle-time must be a positive integer"))
 }
 
 fn parse_block(argument: &[u8]) -> CommandResult<Duration> {

@@ -1,12 +1,15 @@
 //! Tests of the commands on streams. They list commands together with their expected replies.
 
+use std::time::Duration;
+
 use crate::bytes::Bytes;
 use crate::collection::tests::TestStore;
-use crate::commands::DATA_COMMANDS;
 use crate::commands::waiting::call::{Attempt, Finding, WaitingCall};
+use crate::commands::{DATA_COMMANDS, level_of_options};
 use crate::database::Database;
 use crate::execute::execute;
-use crate::operation::Protocol;
+use crate::level::Level;
+use crate::operation::{Answer, Protocol};
 
 /// Three entries, and a group whose consumer `a` has read the first two at the time 1000.
 const GROUP: &str = "1000; XADD k 1 f 1; XADD k 2 f 2; XADD k 3 f 3; XGROUP CREATE k g 0
@@ -247,4 +250,128 @@ fn a_backlog_above_the_reply_limit_is_read_in_portions_from_each_stream() {
         assert_eq!(store.send(line).matches("$1 f ").count(), entries, "{line}");
     }
     store.check("XPENDING k g 3 4 9 => *2 *4 $3 3-0 $1 a :0 :2 *4 $3 4-0 $1 a :0 :1");
+}
+
+#[test]
+fn xdelex_treats_pending_and_unread_entries_as_its_option_says() {
+    with_group().check(
+        "XDELEX k ACKED IDS 3 1 3 9; XLEN k => *3 :2 :2 :2 :3
+         XDELEX k IDS 2 1 1; XPENDING k g - + 9 => *2 :1 :-1 *2 *4 $3 1-0 $1 a :0 :1 *4 $3 2-0 $1 a :0 :1
+         XDELEX k DELREF IDS 1 1; XPENDING k g - + 9 => *1 :-1 *1 *4 $3 2-0 $1 a :0 :1
+         XDELEX k IDS 2 2 x; XLEN k => -ERR Invalid stream ID specified as stream command argument :2
+         XACK k g 2; XDELEX k IDS 1 2 ACKED; XDELEX j IDS 1 x => :1 *1 :1 *1 :-1",
+    );
+}
+
+#[test]
+fn xackdel_with_acked_deletes_an_entry_when_the_last_group_acknowledges_it() {
+    with_group().check(
+        "XGROUP CREATE k h 0; XACKDEL k g ACKED IDS 3 1 1 3; XLEN k => +OK *3 :2 :-1 :-1 :3
+         XREADGROUP GROUP h a STREAMS k >
+         XACKDEL k h ACKED IDS 2 1 2; XLEN k => *2 :1 :2 :2
+         XDEL k 2; XACKDEL k g IDS 1 2; XACKDEL k none IDS 1 3 => :1 *1 :1 *1 :-1",
+    );
+}
+
+#[test]
+fn only_a_deleted_entry_causes_a_notification_of_xdelex_or_xackdel() {
+    let mut store = with_group();
+    store.check(
+        "CONFIG SET notify-keyspace-events Kt; XDELEX k ACKED IDS 1 1; XDELEX k IDS 2 1 3
+         XACKDEL k g IDS 1 1; XACKDEL k g IDS 1 2",
+    );
+    assert_eq!(store.messages(), ["__keyspace@0__:k xdel"; 2]);
+}
+
+#[test]
+fn trimming_with_acked_skips_pending_entries_and_stops_at_unread_ones() {
+    let mut store = TestStore::new();
+    for id in 1..=900 {
+        store.send(&format!("XADD k {id} field a-value-that-fills-the-leaves"));
+    }
+    store.check("XGROUP CREATE k g 0; XGROUP CREATE k h 800; XREADGROUP GROUP g a STREAMS k >");
+    for id in (1..=900).filter(|id| id % 300 != 1) {
+        store.send(&format!("XACK k g {id}"));
+    }
+    store.check(
+        "XTRIM k MINID 11 ACKED; XTRIM k ACKED MAXLEN ~ 0 LIMIT 400; XTRIM k MAXLEN 490 ACKED => :9 :400 :1
+         XADD k ACKED MAXLEN 0 901 f v; XLEN k => $5 901-0 :104
+         XDEL k 1 301 601 800 801 => :4",
+    );
+}
+
+#[test]
+fn trimming_with_delref_removes_the_trimmed_entries_from_every_group() {
+    with_group().check(
+        "XGROUP CREATE k h 0; XREADGROUP GROUP h a STREAMS k >; XDEL k 2
+         XADD k MAXLEN 1 DELREF 4 f v; XPENDING k g - + 9 => $3 4-0 *1 *4 $3 2-0 $1 a :0 :1
+         XPENDING k h - + 9; XLEN k => *1 *4 $3 2-0 $1 a :0 :1 :1",
+    );
+}
+
+#[test]
+fn claim_delivers_the_longest_idle_entries_before_new_ones_and_skips_deleted_ones() {
+    with_group().check(
+        "50; XCLAIM k g a 0 2 IDLE 70 JUSTID; XREADGROUP GROUP g b COUNT 1 CLAIM 50 STREAMS k > => *1 $3 2-0 *1 *2 $1 k *1 *4 $3 2-0 *2 $1 f $1 2 :70 :1
+         XREADGROUP GROUP g b CLAIM 50 STREAMS k > => *1 *2 $1 k *2 *4 $3 1-0 *2 $1 f $1 1 :50 :1 *4 $3 3-0 *2 $1 f $1 3 :0 :0
+         49; XREADGROUP GROUP g a CLAIM 50 STREAMS k >; XPENDING k g - 1 9 => *-1 *1 *4 $3 1-0 $1 b :49 :2
+         1; XDEL k 1 2; XREADGROUP GROUP g a COUNT 1 CLAIM 50 STREAMS k > => :2 *1 *2 $1 k *1 *4 $3 3-0 *2 $1 f $1 3 :50 :1",
+    );
+}
+
+#[test]
+fn a_blocked_claim_probes_again_when_the_oldest_pending_entry_becomes_idle() {
+    let mut store = with_group();
+    let mut call = waiting_call("XREADGROUP GROUP g a BLOCK 0 CLAIM 9000 STREAMS k >").unwrap();
+    for (change, delay_millis) in [
+        ("XREADGROUP GROUP g a STREAMS k >; 1000", 8000),
+        ("5000", 3000),
+        ("XCLAIM k g a 0 1 2; XDEL k 3", 9000),
+        ("8999", 100),
+    ] {
+        store.check(change);
+        assert_eq!(probe(&store, &mut call), Finding::Nothing, "{change}");
+        assert_eq!(call.take_probe_delay(), Some(Duration::from_millis(delay_millis)), "{change}");
+    }
+    store.check("1");
+    assert_eq!(probe(&store, &mut call), Finding::Due);
+
+    // Another consumer is faster, so the call must find out the next delay.
+    store.check("XCLAIM k g b 0 1 2");
+    let answers = execute(store.data(), &[call.plan(Attempt::Take).op]);
+    assert_eq!(call.on_answer(&answers[0]), Finding::Nothing);
+    assert_eq!(call.take_probe_delay(), Some(Duration::ZERO));
+}
+
+#[test]
+fn level_four_refuses_the_commands_and_options_of_redis_8() {
+    let mut store = TestStore::at(Level::FOUR);
+    store.check(GROUP);
+    store.check(
+        "XADD k KEEPREF * f v => -ERR Invalid stream ID specified as stream command argument
+         XTRIM k MAXLEN 0 ACKED; XREAD CLAIM 0 STREAMS k 0 => -ERR syntax error -ERR syntax error
+         XREADGROUP GROUP g a CLAIM 0 STREAMS k > => -ERR syntax error",
+    );
+    assert!(store.send("XDELEX k IDS 1 1").starts_with("-ERR unknown command"));
+    assert!(store.send("XACKDEL k g IDS 1 1").starts_with("-ERR unknown command"));
+
+    let call = waiting_call("XREADGROUP GROUP g a BLOCK 0 CLAIM 5 STREAMS k >").unwrap();
+    let answers = execute(store.data(), &[call.plan(Attempt::Probe).op]);
+    let refusal = "-ERR 'xreadgroup' may write, but was sent as a read\r\n";
+    assert_eq!(answers[0], Answer::Reply(refusal.into()));
+}
+
+#[test]
+fn only_an_option_raises_the_level_of_a_command_and_a_name_or_a_field_does_not() {
+    for (command, rest, level) in [
+        ("xadd", "k NOMKSTREAM MAXLEN ~ 5 acked * f v", Level::FIVE),
+        ("xadd", "ACKED MAXLEN 5 * ACKED DELREF", Level::ONE),
+        ("xtrim", "k MINID 5 KEEPREF", Level::FIVE),
+        ("xreadgroup", "GROUP g a CLAIM 5 STREAMS k >", Level::FIVE),
+        ("xreadgroup", "GROUP CLAIM 5 STREAMS CLAIM >", Level::ONE),
+    ] {
+        let arguments: Vec<_> =
+            [command].into_iter().chain(rest.split(' ')).map(Bytes::from).collect();
+        assert_eq!(level_of_options(command, &arguments), level, "{command} {rest}");
+    }
 }

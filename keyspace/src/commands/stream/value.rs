@@ -111,12 +111,29 @@ impl<'s> Entry<'s> {
 
     /// Builds the reply item for this entry, and charges `budget` for it.
     pub(super) fn reply(self, budget: &Budget) -> Result<Reply, OpError> {
+        charged_array(budget, [self.id.into(), self.fields_reply(budget)?])
+    }
+
+    /// Like [`reply`](Self::reply), in the longer form of `XREADGROUP … CLAIM`. It adds for how long the entry was
+    /// idle, and how often it was delivered before. Both are 0 for a new entry.
+    pub(super) fn claim_reply(
+        self,
+        budget: &Budget,
+        idle_millis: u64,
+        delivery_count: u64,
+    ) -> Result<Reply, OpError> {
+        let fields = self.fields_reply(budget)?;
+        let [idle, deliveries] = [idle_millis, delivery_count].map(Reply::integer);
+        charged_array(budget, [self.id.into(), fields, idle, deliveries])
+    }
+
+    fn fields_reply(self, budget: &Budget) -> Result<Reply, OpError> {
         let mut items = Items::default();
         for item in self.items() {
             budget.charge_reply(item.len())?;
             items.push_bulk(item);
         }
-        charged_array(budget, [self.id.into(), items.into_array()])
+        Ok(items.into_array())
     }
 }
 
@@ -229,6 +246,14 @@ impl Stream<'_> {
         // If a copy was abandoned, release the memory that was charged for it.
         budget.release(budget.spent().bytes - bytes_before);
         entries.remove_range(chunks, 0..count)
+    }
+
+    /// Removes the entries at `ranks`. This counts as trimming, so it does not change the highest deleted id.
+    pub(super) fn remove_ranks(&mut self, ranks: Range<usize>) -> Result<(), OpError> {
+        if ranks.start == 0 {
+            return self.trim(ranks.end);
+        }
+        self.body.entries.remove_range(&mut self.chunks, ranks)
     }
 
     /// Builds an array reply from these `entries`, and charges the budget for it.

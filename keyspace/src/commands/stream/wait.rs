@@ -12,6 +12,9 @@ use crate::commands::waiting::row::Probe;
 /// blocking call does it only if the consumer has been idle for at least this long.
 const REFRESH_MILLIS: u64 = 5000;
 
+/// The shortest time between two probes for idle entries. Without it, `CLAIM 0` would probe continuously.
+const CLAIM_PROBE_MILLIS_MIN: u64 = 100;
+
 pub(super) const READ: Waiting = Waiting {
     parse: |arguments| wait_of("xread", arguments),
     source: Source::Stream { probe: pin_ids, parse_id, last_id },
@@ -23,7 +26,8 @@ pub(super) const GROUP_READ: Waiting = Waiting {
 };
 
 fn wait_of(command: &'static str, arguments: &[Bytes]) -> Option<Wait> {
-    let request = Request::parse(Args::of(command, &arguments[1..])).ok()?;
+    let request =
+        Request::parse(Args::of(command, &arguments[1..]), Level::HIGHEST.rules()).ok()?;
     let block = request.block?;
 
     // A read of pending entries is answered at once, even if there are none.
@@ -37,6 +41,7 @@ fn wait_of(command: &'static str, arguments: &[Bytes]) -> Option<Wait> {
         keys: first_id - request.keys.len()..first_id,
         takes: request.reader.map_or(0, |_| request.count),
         group: request.reader.map(|reader| reader.group_position),
+        claims: request.claim_idle_millis.is_some(),
     })
 }
 
@@ -59,7 +64,7 @@ fn last_id(data: &Database<'_>, key: &[u8]) -> Option<u128> {
 ///
 /// Otherwise the next attempt would resolve `$` again, and would miss the entries that were added in between.
 fn pin_ids(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
-    let request = Request::parse(Args::of("xread", &arguments[1..]))?;
+    let request = Request::parse(Args::of("xread", &arguments[1..]), data.rules())?;
     if !request.ids.iter().any(|id| waited_for(id) == b"$") {
         return Ok(Probe::Empty);
     }
@@ -77,12 +82,17 @@ fn pin_ids(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
 
 /// The probe of `XREADGROUP`. It checks, without writing, whether the command would have any effect: deliver new
 /// entries, create the consumer, or reset the idle time of a consumer that has been idle for `REFRESH_MILLIS`.
+///
+/// With `CLAIM`, an entry becomes available when it has been idle for long enough, which no write announces. The probe
+/// therefore tells the call when to check again. An entry that is delivered after the probe needs the whole minimum
+/// idle time, so that time bounds the delay, and deliveries to other consumers need not wake the call.
 fn probe_group(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
-    let request = Request::parse(Args::of("xreadgroup", &arguments[1..]))?;
+    let request = Request::parse(Args::of("xreadgroup", &arguments[1..]), data.rules())?;
     let names = request.reader.ok_or(CommandError::Syntax)?;
 
     let mut probe = Probe::Empty;
     let mut is_idle = false;
+    let mut idle_millis_max: Option<u64> = None;
     for key in request.keys {
         let missing = || no_such_key_or_group(key, names.group, GROUP_ERROR_SUFFIX);
         let (stream, group) = Stream::open_group(data, key, names.group)?.ok_or_else(missing)?;
@@ -94,6 +104,21 @@ fn probe_group(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe>
         if probe == Probe::Empty && !stream.ranks_after(group.last_id)?.is_empty() {
             probe = Probe::Ready;
         }
+        if probe == Probe::Empty && request.claim_idle_millis.is_some() {
+            let oldest = stream.longest_idle(&group, 1, |_| true)?.pop();
+            idle_millis_max =
+                idle_millis_max.max(oldest.map(|it| it.idle_millis(now_millis(data))));
+        }
+    }
+
+    if let Some(needed_millis) = request.claim_idle_millis {
+        // The call must not queue behind older calls. They may have no `CLAIM` or a longer idle time, and then they
+        // neither take the idle entry nor wake this call.
+        if probe != Probe::Empty || idle_millis_max >= Some(needed_millis) {
+            return Ok(Probe::Due);
+        }
+        let millis = (needed_millis - idle_millis_max.unwrap_or(0)).max(CLAIM_PROBE_MILLIS_MIN);
+        return Ok(Probe::Later { millis, is_consumer_idle: is_idle });
     }
 
     let refreshes = probe == Probe::Empty && is_idle && data.rules().refreshes_consumers;

@@ -32,6 +32,8 @@ pub struct WaitingCall {
     /// Whether the current attempt is the last read-only check for data, which is made when the call times out.
     is_last_probe: bool,
     refresh: Refresh,
+    /// See [`take_probe_delay`](Self::take_probe_delay).
+    probe_delay: Option<Duration>,
 }
 
 /// Whether an `XREADGROUP` call may send, or is sending, a write that only resets its consumer's idle time. As in
@@ -88,6 +90,7 @@ impl WaitingCall {
             lacks_room: false,
             is_last_probe: false,
             refresh: Refresh::No,
+            probe_delay: None,
         })
     }
 
@@ -181,6 +184,13 @@ impl WaitingCall {
         self.refresh == Refresh::UnderWay
     }
 
+    /// The time from the last result until the call must probe again, even if no write has woken it. Only
+    /// `XREADGROUP … CLAIM` has such a time, because pending entries become idle without a write.
+    #[doc(hidden)]
+    pub fn take_probe_delay(&mut self) -> Option<Duration> {
+        self.probe_delay.take()
+    }
+
     /// Interprets the result of an attempt, and updates the call's state. Do not call this for an attempt that the
     /// store has postponed, and so has not executed yet.
     pub fn on_answer(&mut self, answer: &Answer) -> Finding {
@@ -191,11 +201,21 @@ impl WaitingCall {
         let is_nothing =
             |reply: &[u8]| is_null(reply) || (is_last_probe && reply.starts_with(b"-WRONGTYPE"));
 
-        let refreshes = self.refresh == Refresh::Allowed && probe == Some(Probe::Idle);
+        // Only a probe reports the delay, so a write that has claimed nothing is followed by a probe at once.
+        self.probe_delay = match probe {
+            Some(Probe::Later { millis, .. }) => Some(Duration::from_millis(millis)),
+            _ => self.wait.claims.then_some(Duration::ZERO),
+        };
+
+        let is_consumer_idle =
+            matches!(probe, Some(Probe::Idle | Probe::Later { is_consumer_idle: true, .. }));
+        let refreshes = self.refresh == Refresh::Allowed && is_consumer_idle;
         self.refresh = if refreshes { Refresh::UnderWay } else { Refresh::No };
         match probe {
-            Some(Probe::Idle) if refreshes => Finding::Due,
-            Some(Probe::Empty | Probe::NoRoom | Probe::Idle) => Finding::Nothing,
+            Some(_) if refreshes => Finding::Due,
+            Some(Probe::Empty | Probe::NoRoom | Probe::Idle | Probe::Later { .. }) => {
+                Finding::Nothing
+            }
             Some(Probe::Pinned(arguments)) => {
                 if arguments.len() == self.arguments.len() {
                     self.arguments = arguments;

@@ -58,6 +58,8 @@ pub(crate) struct Wait {
     pub(crate) takes: usize,
     /// The position of the consumer group's name.
     pub(crate) group: Option<usize>,
+    /// Whether the call also waits for a stream's pending entries to become idle (`XREADGROUP … CLAIM`).
+    pub(crate) claims: bool,
 }
 
 /// The result of a probe (a read-only check for data). An execution of the command also has such a result if it
@@ -71,8 +73,9 @@ pub(crate) enum Probe {
     Pinned(Vec<Bytes>),
     /// Executing the command would find data.
     Ready,
-    /// Executing the command would change the state even without data, for example by creating a stream consumer. The
-    /// call must therefore be executed at once, without queueing behind other blocked calls.
+    /// Executing the command would change the state even without data, for example by creating a stream consumer, or
+    /// would find data that older calls may not want. The call must therefore be executed at once, without queueing
+    /// behind other blocked calls.
     Due,
     /// The command found elements but did not pop them, because the store has no capacity for another lease. A lease
     /// keeps popped elements for redelivery until they are acknowledged.
@@ -85,6 +88,11 @@ pub(crate) enum Probe {
     ///
     /// As with `NoRoom`, release 0.2.0 decodes this result as an invalid `Pinned`, and keeps waiting.
     Idle,
+    /// Like `Empty`, or like `Idle` if `is_consumer_idle` is set. After `millis`, the call may find data even if its
+    /// keys have not been written, so it must probe again then.
+    ///
+    /// Only a call with `CLAIM` gets this result, and the releases that cannot decode it never send such a probe.
+    Later { millis: u64, is_consumer_idle: bool },
 }
 
 impl From<Probe> for Answer {
@@ -96,6 +104,10 @@ impl From<Probe> for Answer {
             Probe::Due => Self::Ok,
             Probe::NoRoom => Self::List(Vec::new()),
             Probe::Idle => Self::List(vec![Some(Bytes::default())]),
+            Probe::Later { millis, is_consumer_idle } => Self::List(vec![
+                Some(Bytes::from(millis.to_le_bytes().as_slice())),
+                is_consumer_idle.then(Bytes::default),
+            ]),
         }
     }
 }
@@ -107,6 +119,11 @@ impl Probe {
             Answer::Nil => Some(Self::Empty),
             Answer::List(arguments) if arguments.is_empty() => Some(Self::NoRoom),
             Answer::List(arguments) if arguments.len() == 1 => Some(Self::Idle),
+            // `Pinned` has at least four arguments.
+            Answer::List(fields) if fields.len() == 2 => Some(Self::Later {
+                millis: u64::from_le_bytes(*fields[0].as_ref()?.first_chunk()?),
+                is_consumer_idle: fields[1].is_some(),
+            }),
             Answer::List(arguments) => {
                 arguments.iter().cloned().collect::<Option<_>>().map(Self::Pinned)
             }

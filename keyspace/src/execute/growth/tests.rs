@@ -213,6 +213,28 @@ fn a_full_store_accepts_writes_as_soon_as_a_large_collection_is_deleted() {
 }
 
 #[test]
+fn a_store_far_above_its_limit_still_deletes_stream_entries() {
+    let mut store = TestStore::new();
+    for id in 1..=9 {
+        send(&mut store, PRODUCER, &format!("XADD stream {id} f BIG"));
+    }
+    store.check(
+        "XGROUP CREATE stream g 0; XREADGROUP GROUP g a STREAMS stream >; XACK stream g 3
+         CONFIG SET maxmemory 1",
+    );
+    assert!(is_refused(&mut store, PRODUCER, "XADD stream ACKED 10 f BIG"));
+    for freeing in [
+        "XACKDEL stream g IDS 1 1",
+        "XDELEX stream DELREF IDS 1 2",
+        "XTRIM stream MAXLEN 0 ACKED",
+        "XTRIM stream MAXLEN 5 DELREF",
+    ] {
+        assert!(!is_refused(&mut store, PRODUCER, freeing), "{freeing}");
+    }
+    store.check("XLEN stream => :5");
+}
+
+#[test]
 fn growth_from_renames_moves_expiries_and_claims_is_limited_too() {
     for transaction in [
         "SMOVE members #nBIG #n",

@@ -128,11 +128,33 @@ fn wait(link: &mut dyn Link, mut call: WaitingCall) -> Result<Answer, Error> {
             Finding::Due => Attempt::Take,
             finding => {
                 has_waited = true;
-                let next = link.next_attempt(&call, finding, deadline)?;
-                next.unwrap_or_else(|| call.attempt_at_time_out(finding))
+                sleep(link, &mut call, finding, deadline)?
             }
         };
     }
+}
+
+/// Blocks until the next attempt of `call` is due: when a write wakes it, when its probe delay has passed, or at
+/// `deadline`.
+fn sleep(
+    link: &mut dyn Link,
+    call: &mut WaitingCall,
+    finding: Finding,
+    deadline: Option<Instant>,
+) -> Result<Attempt, Error> {
+    let delay = call.take_probe_delay();
+    if delay == Some(Duration::ZERO) {
+        return Ok(Attempt::Probe);
+    }
+
+    let probes_at = delay
+        .and_then(|delay| Instant::now().checked_add(delay))
+        .filter(|at| deadline.is_none_or(|deadline| *at < deadline));
+    Ok(match link.next_attempt(call, finding, probes_at.or(deadline))? {
+        Some(attempt) => attempt,
+        None if probes_at.is_some() => Attempt::Probe,
+        None => call.attempt_at_time_out(finding),
+    })
 }
 
 /// Executes the pop `op` under a lease: the store keeps the popped elements until the caller

@@ -45,8 +45,8 @@ const OTHER_SERVERS_COMMANDS: &str = "arcount ardel ardelrange arget argetrange 
     cluster|slot-stats cluster|syncslots commandlog digest hotkeys increx script|show \
     sentinel|config sentinel|debug sentinel|flushconfig sentinel|info-cache sentinel|is-master-down-by-addr \
     sentinel|monitor sentinel|pending-scripts sentinel|remove sentinel|reset sentinel|set sentinel|simulate-failure \
-    trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim xackdel \
-    xcfgset xdelex xidmprecord xnack";
+    trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \
+    xcfgset xidmprecord xnack";
 
 /// Whether any of those servers has a command or subcommand of this `name`, which Oarlock lacks.
 pub(super) fn is_missing(name: &str) -> bool {

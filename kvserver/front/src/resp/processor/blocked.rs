@@ -67,6 +67,8 @@ pub(super) struct Blocked {
     /// Set if `next` retries a failed attempt: the time of the retry. The command sleeps until
     /// then, even beyond its timeout.
     repeats_at: Option<Instant>,
+    /// When the command checks its keys again, even if no write has woken it. See `WaitingCall::take_probe_delay`.
+    probes_at: Option<Instant>,
     /// Whether the attempt `next` must be made even after the timeout. That is so for the first
     /// attempt, for the pop that follows a read which has found data, and for the retry of a failed
     /// attempt.
@@ -108,6 +110,7 @@ impl Blocked {
             next: Some(attempt),
             last: None,
             repeats_at: None,
+            probes_at: None,
             is_next_owed: true,
             finding: Finding::Nothing,
             is_finding_old: false,
@@ -149,6 +152,9 @@ impl Blocked {
         // times out.
         let withheld_until = failover::jobs_withheld_until(front, now);
         self.repeats_at.take_if(|at| *at <= now);
+        if let Some(delay) = self.call.take_probe_delay() {
+            self.probes_at = now.checked_add(delay);
+        }
         let has_timed_out = self.deadline.is_some_and(|deadline| deadline <= now);
         let must_end = !is_owed && has_timed_out;
         let is_paused = paused_until.is_some() && may_sleep;
@@ -173,15 +179,16 @@ impl Blocked {
                 error.map_or(Step::GivesUp(Ok(Reply::NullArray)), Step::IsRefused)
             }
             _ if withheld_until.is_some() && may_sleep && !has_timed_out => self.sleep(until),
-            _ => self.attempt_or_sleep(until),
+            _ => self.attempt_or_sleep(until, now),
         }
     }
 
-    fn attempt_or_sleep(&mut self, until: Option<Instant>) -> Step {
-        if let Some(attempt) = self.next.take().or_else(|| self.waiter.take_call()) {
+    fn attempt_or_sleep(&mut self, until: Option<Instant>, now: Instant) -> Step {
+        let timed = self.probes_at.take_if(|at| *at <= now).map(|_| Attempt::Probe);
+        if let Some(attempt) = self.next.take().or_else(|| self.waiter.take_call()).or(timed) {
             return Step::Attempt(self.request(attempt));
         }
-        self.sleep(until)
+        self.sleep(until.into_iter().chain(self.probes_at).min())
     }
 
     fn sleep(&mut self, until: Option<Instant>) -> Step {

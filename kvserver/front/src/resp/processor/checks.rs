@@ -9,7 +9,8 @@ use std::time::Instant;
 
 use oarlock_keyspace::Level;
 use oarlock_keyspace::commands::{
-    Args, Arguments, CommandError, DataCommand, WaitingCall, level_of_change,
+    Args, Arguments, CommandError, DataCommand, Group, WaitingCall, level_of_change,
+    level_of_options,
 };
 
 use super::admission::{ClientContext, NotAdmitted, UserCheck};
@@ -206,6 +207,13 @@ impl Checks<'_> {
             && let Err(why) = store.check_level(level_of_change(&command.arguments))
         {
             return Err(CommandError::new(format!("this setting is not available: {why}")).into());
+        } else if is_alone
+            && command.row.group == Group::Stream
+            && let level = level_of_options(command.row.name, &command.arguments)
+            && level > command.row.level
+            && let Err(why) = store.check_level(level)
+        {
+            return Err(CommandError::new(format!("this option is not available: {why}")).into());
         }
         Ok(())
     }

@@ -191,7 +191,10 @@ fn overtakes(command: &Command, arguments: &[Bytes], fed: Fed) -> bool {
         // halve their throughput.
         (Group::Scripting, _) => fed.is_sure,
         (_, "xadd") => length_kept(arguments).is_some_and(|kept| fed.count >= kept),
-        (Group::Stream, name) => matches!(name, "xdel" | "xtrim" | "xreadgroup" | "xgroup|destroy"),
+        (Group::Stream, name) => matches!(
+            name,
+            "xackdel" | "xdel" | "xdelex" | "xtrim" | "xreadgroup" | "xgroup|destroy"
+        ),
         (_, "expire") => parse_integer(&arguments[2]).is_some_and(|seconds| seconds <= 0),
         _ => !only_adds(command),
     }
@@ -199,7 +202,10 @@ fn overtakes(command: &Command, arguments: &[Bytes], fed: Fed) -> bool {
 
 /// How many entries an `XADD` with these `arguments` keeps, if it has the option `MAXLEN`.
 fn length_kept(arguments: &[Bytes]) -> Option<usize> {
-    let mut options = arguments[2..].iter().skip_while(|it| it.eq_ignore_ascii_case(b"nomkstream"));
+    const FLAGS: [&str; 4] = ["nomkstream", "keepref", "delref", "acked"];
+
+    let is_flag = |word: &Bytes| FLAGS.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
+    let mut options = arguments[2..].iter().skip_while(|word| is_flag(word));
     options.next().filter(|option| option.eq_ignore_ascii_case(b"maxlen"))?;
     options.take(2).find_map(|word| parse_integer(word))?.try_into().ok()
 }

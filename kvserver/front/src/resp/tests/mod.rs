@@ -82,6 +82,8 @@ struct TestState {
     keeps_batches: bool,
     /// The reason why the store cannot raise its feature level.
     level_obstacle: Option<String>,
+    /// The highest level to which `level_obstacle` does not apply.
+    unobstructed_level: Option<Level>,
 }
 
 impl Store for TestStore {
@@ -150,8 +152,10 @@ impl Store for TestStore {
             .then(|| vec![(0..8192, PeerId(1)), (8192..16384, PeerId(3))])
     }
 
-    fn check_level(&self, _: oarlock_keyspace::Level) -> Result<(), String> {
-        self.state.lock().level_obstacle.clone().map_or(Ok(()), Err)
+    fn check_level(&self, needed: Level) -> Result<(), String> {
+        let state = self.state.lock();
+        let is_obstructed = Some(needed) > state.unobstructed_level;
+        state.level_obstacle.clone().filter(|_| is_obstructed).map_or(Ok(()), Err)
     }
 
     fn known_level(&self) -> oarlock_keyspace::Level {

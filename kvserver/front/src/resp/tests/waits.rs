@@ -217,3 +217,33 @@ fn each_consumer_that_takes_an_entry_wakes_the_next_and_a_reader_of_later_ids_sl
     expect_replies(&mut reader, &entry(9));
     assert_eq!(port.store.state.lock().requests.iter().sum::<usize>(), 7 + 1, "it reads once");
 }
+
+#[virtual_time::test]
+fn a_blocked_claim_gets_an_entry_that_becomes_idle_even_behind_a_reader_without_claim() {
+    let port = Port::at_highest_level(1);
+    let mut producer = port.connect();
+    exchange(&mut producer, "XGROUP CREATE s g 0 MKSTREAM\r\n", "+OK\r\n");
+    let mut stalled = port.waiter(1, "XREADGROUP GROUP g stalled BLOCK 0 STREAMS s >");
+    let _plain = port.waiter(2, "XREADGROUP GROUP g plain BLOCK 0 STREAMS s >");
+    let mut claimer = port.waiter(3, "XREADGROUP GROUP g claimer BLOCK 0 CLAIM 700 STREAMS s >");
+
+    let entries_before = port.entries();
+    exchange(&mut producer, "XADD s 1 f v\r\n", "$3\r\n1-0\r\n");
+    let entry = |len| format!("*1 *2 $1 s *1 *{len} $3 1-0 *2 $1 f $1 v ").replace(' ', "\r\n");
+    expect_replies(&mut stalled, &entry(2));
+    port.store.state.lock().passed += Duration::from_millis(700);
+    expect_replies(&mut claimer, &entry(4));
+    assert_eq!(port.entries() - entries_before, 3, "waiting for the idle time writes nothing");
+}
+
+#[virtual_time::test]
+fn a_stream_option_above_the_feature_level_is_refused_with_the_reason() {
+    let mut client = TestClient::at_highest_level();
+    client.store.state.lock().level_obstacle = Some("node 3 holds level 4".to_owned());
+    client.store.state.lock().unobstructed_level = Some(Level::FOUR);
+    for line in ["XADD s ACKED * f v", "XREADGROUP GROUP g c BLOCK 0 CLAIM 5 STREAMS s >"] {
+        let refusal = "-ERR this option is not available: node 3 holds level 4\r\n";
+        assert_eq!(client.send_lines(line), refusal);
+    }
+    assert_eq!(client.send_lines("XADD s 1 ACKED v"), "$3\r\n1-0\r\n");
+}
