@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use oarlock_cli::resp::{Command, Reply};
-use oarlock_keyspace::commands::DATA_COMMANDS;
-use oarlock_keyspace::{Bytes, key_slot};
+use oarlock_keyspace::commands::{DATA_COMMANDS, level_of_options};
+use oarlock_keyspace::{Bytes, Level, key_slot};
 
 use crate::import::live::Key;
 use crate::import::target::{Session, passing_error};
@@ -70,6 +70,8 @@ impl Effect {
 pub(super) struct Write {
     /// The command's name in the command table.
     name: &'static str,
+    /// Whether the command, or one of its options, needs feature level 5.
+    needs_level_five: bool,
     pub(super) keys: Vec<Key>,
     command: Command,
     /// The fields that an `HDEL` removes.
@@ -89,6 +91,7 @@ impl Write {
         let keys = row.keys_in(words).map(|key| (db, key.to_vec())).collect();
         Ok(Self {
             name: row.name,
+            needs_level_five: row.level.max(level_of_options(row.name, words)) == Level::FIVE,
             fields: if row.name == "hdel" {
                 words.iter().skip(2).cloned().collect()
             } else {
@@ -120,6 +123,26 @@ impl Write {
             .collect()
     }
 
+    /// Fails if `replies` show that the cluster's feature level is too low for this write.
+    ///
+    /// Copying the key again, as after other failures, would be correct. But a queue sends such a command for every
+    /// message, so the import would copy the whole stream over and over.
+    fn check_level(&self, replies: &[Reply]) -> anyhow::Result<()> {
+        let is_unavailable = |error: &&str| {
+            error.contains(" is not available: ") || error.starts_with("ERR unknown command")
+        };
+        if self.needs_level_five
+            && let Some(error) = replies.iter().filter_map(Reply::error).find(is_unavailable)
+        {
+            bail!(
+                "the source's clients use {} in a way that needs feature level 5. Finish the upgrade of \
+                 the cluster, and run the same command to resume. The cluster has replied: {error}",
+                self.name.to_uppercase()
+            );
+        }
+        Ok(())
+    }
+
     /// Whether `replies` show that the write failed in the cluster. It succeeded at the source, which replicates only
     /// successful commands.
     fn has_failed(&self, replies: &[Reply]) -> bool {
@@ -135,8 +158,9 @@ impl Write {
 /// For `XADD` and `XTRIM`, a master rewrites an approximate threshold (`~ N`) to the exact one that it trimmed to
 /// (`= N`). But it keeps the `LIMIT` option, which is valid only with `~`, so that option is removed.
 ///
-/// The other removed options only affect which stream entries are added or deleted. If removing one changes the result,
-/// the later comparison of the key with the source detects that.
+/// `KEEPREF` is the default, and without it the command works at every feature level. The options for idempotent
+/// producers only affect which entries are added. If removing one changes the result, the later comparison of the key
+/// with the source detects that.
 fn as_from_client<'a>(name: &str, words: &'a [Bytes]) -> Vec<&'a [u8]> {
     let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
     if !matches!(name, "xadd" | "xtrim") {
@@ -148,9 +172,9 @@ fn as_from_client<'a>(name: &str, words: &'a [Bytes]) -> Vec<&'a [u8]> {
     while let Some(option) = rest.first() {
         let has_sign = rest.get(1).is_some_and(|word| [b"=", b"~"].iter().any(|sign| word == sign));
         let (count, is_kept) = match &option.to_ascii_lowercase()[..] {
-            b"nomkstream" => (1, true),
+            b"nomkstream" | b"delref" | b"acked" => (1, true),
             b"maxlen" | b"minid" => (2 + usize::from(has_sign), true),
-            b"keepref" | b"delref" | b"acked" => (1, false),
+            b"keepref" => (1, false),
             b"limit" | b"idmpauto" => (2, false),
             b"idmp" => (3, false),
             _ => (rest.len(), true),
@@ -234,6 +258,11 @@ pub(super) fn send(session: &mut Session<'_>, db: u64, writes: &[Write]) -> anyh
         None if replies.is_some() => session.note_progress(),
         None => {}
     }
+    if let Some(replies) = &replies {
+        for (write, place) in writes.iter().zip(&places) {
+            write.check_level(&replies[place.clone()])?;
+        }
+    }
     let failed = writes.iter().zip(places).filter(|(write, place)| {
         replies.as_ref().is_none_or(|it| write.has_failed(&it[place.clone()]))
     });
@@ -258,11 +287,29 @@ mod tests {
                 "XADD s NOMKSTREAM KEEPREF IDMP p i MINID 3 4-0 a b",
                 "XADD s NOMKSTREAM MINID 3 4-0 a b",
             ),
-            ("XTRIM s MAXLEN = 5 LIMIT 9 DELREF", "XTRIM s MAXLEN = 5"),
+            ("XTRIM s MAXLEN = 5 LIMIT 9 DELREF", "XTRIM s MAXLEN = 5 DELREF"),
+            ("XADD s MINID = 1-0 ACKED 11 f v", "XADD s MINID = 1-0 ACKED 11 f v"),
         ] {
             let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
             let taken = as_from_client(&line[..line.find(' ').unwrap()].to_lowercase(), &words);
             assert_eq!(taken.join(&b' '), sent.as_bytes(), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_stream_command_above_the_level_of_the_cluster_ends_the_import() {
+        let check = |line: &str, error: &str| {
+            let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
+            Write::new(&words, 0).unwrap().check_level(&[Reply::Error(error.to_owned())])
+        };
+        for (line, error) in [
+            ("XACKDEL s g IDS 1 1", "ERR XACKDEL is not available: node 3 holds level 4"),
+            ("XDELEX s IDS 1 1", "ERR unknown command 'XDELEX', with args beginning with: 's'"),
+            ("XTRIM s MAXLEN = 5 LIMIT 9 ACKED", "ERR this option is not available: node 3 holds"),
+        ] {
+            let message = check(line, error).unwrap_err().to_string();
+            assert!(message.contains("needs feature level 5") && message.ends_with(error));
+            check(line, "WRONGTYPE").unwrap();
         }
     }
 
