@@ -8,6 +8,7 @@ the other's DUMP of them, and compares them again. It prints a shortened case fo
 With --record it starts only Redis, and writes the dialogues that `cargo test recorded` replays. Each run writes the same file:
 
     tests/applications/differential.py --record kvserver/front/testdata/redis-dialogues.txt /usr/bin/redis-server
+    tests/applications/differential.py --record kvserver/front/testdata/redis-8-dialogues.txt redis-8.8/src/redis-server
 """
 
 import argparse
@@ -44,7 +45,9 @@ READ_ALL += [Step("alone", [["PFCOUNT", key]]) for key in random_commands.COUNTE
 EMPTY_ALL = [["FLUSHALL"], ["FUNCTION", "DELETE", "a"], ["FUNCTION", "DELETE", "b"]]
 EXCHANGE = Step("exchange", [["RESTORE"]])
 
-# A recording has one case for each family in each protocol, with this many steps.
+# The families that are recorded from each version of Redis. The streams of a case are soon empty, so Redis 8.8 gets several cases.
+RECORDED_FAMILIES = {"7.4": list(random_commands.FAMILIES), "8.8": ["xackdel"] * 4}
+# A recording has one case for each of those in each protocol, with this many steps.
 RECORDED_STEPS = 100
 # Each reply that holds a long element repeats it, which would make the file large.
 RECORDED_WORD_MAX = 100
@@ -233,9 +236,8 @@ def recorded_lines(redis: Server, step: Step) -> Iterator[str]:
         yield dialogues.line(words, reply)
 
 
-def recorded_case(redis: Server, family: str, protocol: int) -> Iterator[str]:
+def recorded_case(redis: Server, family: str, protocol: int, source: random.Random) -> Iterator[str]:
     """Fills the keys, runs commands of `family`, and reads the keys."""
-    source = random.Random(f"{family} {protocol}")
     steps = draw_commands(source, [family], RECORDED_STEPS)
     fills = [Step("alone", [words]) for words in random_commands.first_commands(source, [0] * 19 + [140])]
     steps = [step for step in fills + steps if all(len(word) <= RECORDED_WORD_MAX for words in step.commands for word in words)]
@@ -251,11 +253,13 @@ def recorded_case(redis: Server, family: str, protocol: int) -> Iterator[str]:
 
 def record(redis: Server, path: str) -> int:
     version = re.findall(r"redis_version:(\d+\.\d+)", redis.pipeline([["INFO", "server"]])[0].value)[0]
-    if version != "7.4":
-        sys.exit(f"this Redis has version {version}, and Oarlock follows 7.4")
+    if version not in RECORDED_FAMILIES:
+        sys.exit(f"this Redis has version {version}, and the recordings are from {' and '.join(RECORDED_FAMILIES)}")
     lines = [f"Recorded from Redis {version} by tests/applications/differential.py --record."]
-    for family, protocol in itertools.product(random_commands.FAMILIES, (2, 3)):
-        lines += recorded_case(redis, family, protocol)
+    sources = {}
+    for family, protocol in itertools.product(RECORDED_FAMILIES[version], (2, 3)):
+        source = sources.setdefault((family, protocol), random.Random(f"{family} {protocol}"))
+        lines += recorded_case(redis, family, protocol, source)
     with open(path, "w", encoding="ascii") as file:
         file.write("\n".join(lines) + "\n")
     return 0
@@ -265,7 +269,7 @@ def main():
     families = list(random_commands.ALL_FAMILIES)
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("oarlock", nargs="?", help="the program under test; not with --record")
-    parser.add_argument("redis_server", help="the program redis-server, of version 7.4 or later; 7.4 with --record")
+    parser.add_argument("redis_server", help="the program redis-server, of version 7.4 or later; 7.4 or 8.8 with --record")
     parser.add_argument("--seed", type=int, default=random.randrange(10**9), help="of the first case (default: a fresh one)")
     parser.add_argument("--seconds", type=float, default=60, help="how long to go on; 0 runs one case (default: 60)")
     parser.add_argument("--families", nargs="+", choices=families, help="a seed replays with the same ones only (default: all that Redis has)")

@@ -58,6 +58,8 @@ WORDS = {kind: usually(keys, COLLECTIONS + [TEXT_KEY]) for kind, keys in KEYS.it
     "group": usually(["g1"], ["g2"], 0.2),
     "consumer": usually(["c1", "c2"], [""]),
     "idle": usually([0], [10**9, -1, "x"], 0.2),
+    "stalled": usually([10**9], [-1, "x", 2**63 - 1]),
+    "low_id": usually(range(1, 9), ["x", "-", "0", "3-1"], 0.03),
     "places": usually(["g1", "g1", "g2"], [TEXT_KEY, "missing"]),
     "longitude": usually([n / 97 for n in range(-900, 900)], [179.9, -179.9, 181, "x"]),
     "latitude": usually([n / 89 for n in range(3600, 5000)], [-3.3, 86, "nan"]),
@@ -92,6 +94,11 @@ RULES = {
     "nearest": "[ ASC | DESC ] [ COUNT count [ ANY ] ]",
     "details": "nearest [ WITHDIST ] [ WITHHASH ] [ WITHCOORD ]",
     "unread": "( > | > | > | id )",
+    "dated": "( 1 TIME 40 | 2 TIME 20 | 3 TIME 50 | 4 TIME 10 | 5 TIME 30 )",
+    "policy": "( KEEPREF | DELREF | DELREF | ACKED | ACKED | ACKED )",
+    "ids": "IDS ( 1 low_id | 1 low_id | 2 low_id low_id | 3 low_id low_id low_id | count low_id )",
+    "deletion": "( [ policy ] ids | policy ids | policy ids | ids policy | policy ids [ policy | ids ] )",
+    "policy_trim": "( trim policy | trim policy | policy trim | policy [ trim policy ] )",
 }
 
 FAMILIES = {
@@ -209,7 +216,7 @@ FAMILIES = {
         EXPIRE key ( 100000 | 100000 | -1 )""",
 }
 
-# Redis 7.4 lacks these commands, so no recording has them. Each family is named for the command that the peer must have.
+# Redis 7.4 lacks these commands, so its recording does not have them. Each family is named for the command that the peer must have.
 # HGETEX and HGETDEL get bad arguments or a key of another type, but not both: Redis names the other mistake first.
 LATER_FAMILIES = {
     "hgetex": """
@@ -225,6 +232,20 @@ LATER_FAMILIES = {
     "msetex": """
         MSETEX string_values [ NX | XX ] [ ( EX | PX ) lifetime | EXAT moment | PXAT moment_millis | KEEPTTL ]
         ( GET | TTL | DEL ) string""",
+    # CLAIM needs Redis 8.4. It only finds the entries that XCLAIM has dated back, so its replies do not depend on the clock.
+    # Each id has its own date, because Redis does not specify the order of entries with the same delivery time.
+    "xackdel": """
+        XADD stream [ NOMKSTREAM ] [ policy_trim ] new_id element element
+        XTRIM stream policy_trim
+        XDELEX stream deletion
+        XACKDEL stream group deletion
+        ( XACK stream group { low_id } | XGROUP CREATE stream group ( 0 | low_id ) )
+        XCLAIM stream group consumer 0 dated FORCE JUSTID
+        XCLAIM stream group consumer 0 dated JUSTID
+        XCLAIM stream group consumer 0 dated FORCE
+        XREADGROUP GROUP group consumer CLAIM stalled [ COUNT count ] STREAMS stream >
+        XREADGROUP GROUP group consumer [ COUNT count ] CLAIM stalled [ [ NOACK ] ] STREAMS ( stream unread | stream stream > > )
+        ( XPENDING stream group - + 9 | XRANGE stream - + | XREAD CLAIM stalled STREAMS stream 0 | XPENDING stream group )""",
 }
 ALL_FAMILIES = FAMILIES | LATER_FAMILIES
 

@@ -49,7 +49,7 @@ def comparable(words: list[str], reply: Reply) -> Reply:
         return Reply(kind, (cursor, comparable(["HGETALL" if has_pairs else "SMEMBERS"], page)))
     if name == "XINFO":
         return without_times(without_later_fields(reply))
-    return without_times(reply) if name == "XPENDING" else reply
+    return without_times(reply) if name in ("XPENDING", "XREADGROUP") else reply
 
 
 def shape(reply: Reply) -> Reply:
@@ -80,7 +80,7 @@ def without_times(reply: Reply) -> Reply:
         return reply
     items = [without_times(item) for item in reply.value]
     kinds = "".join(item.kind for item in items)
-    if kinds in ("$$::", "$::"):
+    if kinds in ("$$::", "$::", "$*::"):
         # A pending entry has its time before its count of deliveries.
         items[-2] = shape(items[-2])
     for at in range(1, len(items), 2):

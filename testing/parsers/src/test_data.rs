@@ -39,7 +39,9 @@ pub(crate) fn text_of(path: &str) -> String {
 
 /// Short sequences of inline data commands, from the dialogues that were recorded from Redis.
 pub(crate) fn data_dialogues() -> Vec<Vec<String>> {
-    let recording = text_of("kvserver/front/testdata/redis-dialogues.txt");
+    let recording = ["redis-dialogues.txt", "redis-8-dialogues.txt"]
+        .map(|name| text_of(&format!("kvserver/front/testdata/{name}")))
+        .concat();
     // The recording repeats each section in RESP3. Skip those copies.
     let lines = recording.split("\n[").filter(|it| it.starts_with("RESP2]")).flat_map(str::lines);
     let commands = lines.filter_map(|line| Some(line.split_once(" => ")?.0));

@@ -1,6 +1,7 @@
-//! Replays dialogues that were recorded from Redis 7.4, and compares every reply.
+//! Replays dialogues that were recorded from Redis 7.4, or from Redis 8.8 for its newer stream commands, and
+//! compares every reply.
 //!
-//! `tests/applications/differential.py --record` writes the file. A case begins with an empty line
+//! `tests/applications/differential.py --record` writes the files. A case begins with an empty line
 //! and a title such as `[RESP3] lists`, and runs on an empty store. Each further line has an inline
 //! command, `=>`, and the reply as tokens:
 //!
@@ -16,7 +17,24 @@ use std::fmt::Write as _;
 
 use super::{Flow, TestClient};
 
-const RECORDING: &str = include_str!("../../../testdata/redis-dialogues.txt");
+/// A file in `testdata`.
+struct Recording {
+    name: &'static str,
+    text: &'static str,
+    exchanges_min: usize,
+}
+
+const REDIS_7: Recording = Recording {
+    name: "redis-dialogues.txt",
+    text: include_str!("../../../testdata/redis-dialogues.txt"),
+    exchanges_min: 4000,
+};
+
+const REDIS_8: Recording = Recording {
+    name: "redis-8-dialogues.txt",
+    text: include_str!("../../../testdata/redis-8-dialogues.txt"),
+    exchanges_min: 1000,
+};
 
 /// One line of the recording.
 struct Exchange {
@@ -31,9 +49,9 @@ struct Case {
     exchanges: Vec<Exchange>,
 }
 
-fn cases() -> Vec<Case> {
+fn cases(recording: &Recording) -> Vec<Case> {
     let mut cases = Vec::new();
-    for (line_number, line) in (1..).zip(RECORDING.lines()).skip(1) {
+    for (line_number, line) in (1..).zip(recording.text.lines()).skip(1) {
         if let Some(title) = line.strip_prefix("[RESP") {
             cases.push(Case { protocol: &title[..1], exchanges: Vec::new() });
         } else if !line.is_empty() {
@@ -160,24 +178,30 @@ fn take_sorted<'a>(
 }
 
 #[track_caller]
-fn check_all_cases(pipeline_len: usize) {
-    let cases = cases();
+fn check_all_cases(recording: &Recording, pipeline_len: usize) {
+    let cases = cases(recording);
     let exchanges: usize = cases.iter().map(|case| case.exchanges.len()).sum();
-    assert!(exchanges > 4000, "the recording has only {exchanges} commands");
+    assert!(exchanges > recording.exchanges_min, "the recording has only {exchanges} commands");
 
     let differences: Vec<_> =
         cases.iter().filter_map(|case| replay(case, pipeline_len).err()).collect();
-    assert!(differences.is_empty(), "testdata/redis-dialogues.txt\n{}", differences.join("\n"));
+    assert!(differences.is_empty(), "testdata/{}\n{}", recording.name, differences.join("\n"));
 }
 
 #[virtual_time::test]
 fn single_commands_get_the_replies_of_redis() {
-    check_all_cases(1);
+    check_all_cases(&REDIS_7, 1);
 }
 
 #[virtual_time::test]
 fn pipelined_commands_get_the_replies_of_redis() {
-    check_all_cases(usize::MAX);
+    check_all_cases(&REDIS_7, usize::MAX);
+}
+
+#[virtual_time::test]
+fn the_newer_stream_commands_get_the_replies_of_redis_8() {
+    check_all_cases(&REDIS_8, 1);
+    check_all_cases(&REDIS_8, usize::MAX);
 }
 
 #[virtual_time::test]

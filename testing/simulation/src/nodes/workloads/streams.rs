@@ -1,7 +1,7 @@
 //! Adds numbered entries to a stream, and reads them through one consumer group at every node.
 //!
 //! Each entry must be delivered once. An entry whose reply was lost stays pending, as does one that its consumer has
-//! not acknowledged.
+//! not acknowledged. Such an entry may be claimed again, and trimming with `ACKED` must never remove it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -48,7 +48,8 @@ impl Stream {
     fn produce(&self, clients: &mut Clients) -> Vec<i64> {
         let mut added = Vec::new();
         for number in (0..).take_while(|_| self.world.has_faults()) {
-            let outcome = clients.any().ask(&format!("XADD {} * number {number}", self.key));
+            let add = format!("XADD {} MAXLEN 5 ACKED * number {number}", self.key);
+            let outcome = clients.any().ask(&add);
             added.extend(outcome.is_done().then_some(number));
             self.world.pause(millis(10)..millis(400));
         }
@@ -57,11 +58,12 @@ impl Stream {
 
     fn consume(&self, mut client: Client) {
         let consumer = client.node.number();
-        let read = format!(
-            "XREADGROUP GROUP workers {consumer} COUNT 2 BLOCK 1000 STREAMS {} >",
-            self.key
-        );
-        while self.world.has_faults() {
+        let key = &self.key;
+        let options = ["", "", "", " CLAIM 1500"].into_iter().cycle();
+        for claim in options.take_while(|_| self.world.has_faults()) {
+            let read = format!(
+                "XREADGROUP GROUP workers {consumer} COUNT 2 BLOCK 1000{claim} STREAMS {key} >"
+            );
             let Outcome::Done(reply) = client.ask(&read) else {
                 self.world.pause(millis(10)..millis(200));
                 continue;
@@ -69,7 +71,11 @@ impl Stream {
 
             for (id, number) in self.take_delivery(&reply) {
                 if self.world.permille(800) {
-                    let outcome = client.ask(&format!("XACK {} workers {id}", self.key));
+                    let outcome = client.ask(&if number % 2 == 0 {
+                        format!("XACK {key} workers {id}")
+                    } else {
+                        format!("XACKDEL {key} workers ACKED IDS 1 {id}")
+                    });
                     let is_pending = match outcome {
                         Outcome::Done(_) => Some(false),
                         Outcome::Refused(_) => Some(true),
@@ -81,7 +87,7 @@ impl Stream {
         }
     }
 
-    /// Records the entries in a reply to `XREADGROUP`, and returns their ids and numbers.
+    /// Records the new entries in a reply to `XREADGROUP`, and returns their ids and numbers.
     fn take_delivery(&self, reply: &Reply) -> Vec<(String, i64)> {
         let entries = reply.items().first().map_or_else(Vec::new, |it| entries_in(&it.items()[1]));
         for (id, number) in &entries {
@@ -120,9 +126,11 @@ impl Stream {
     }
 }
 
-/// The id and the number of each entry in an array of entries.
+/// The id and the number of each entry in an array of entries. Entries that `CLAIM` reports as delivered before are
+/// left out.
 fn entries_in(entries: &Reply) -> Vec<(String, i64)> {
     let parse =
         |entry: &Reply| (text_of(&entry.items()[0]), number_of(&entry.items()[1].items()[1]));
-    entries.items().iter().map(parse).collect()
+    let is_new = |entry: &&Reply| entry.items().get(3).is_none_or(|it| *it == Reply::Integer(0));
+    entries.items().iter().filter(is_new).map(parse).collect()
 }
