@@ -55,10 +55,12 @@ enum Kind {
     Notifications,
     /// Key patterns. They are stored in a separate field, and the numeric value is always 0.
     Patterns,
+    /// Names of users, separated by white space. They are stored like `Patterns`.
+    UserNames,
 }
 
 /// All settings.
-pub(crate) static SETTINGS: [Setting; 22] = [
+pub(crate) static SETTINGS: [Setting; 23] = [
     Setting { name: "maxmemory", kind: Kind::Bytes, default: 0, level: Level::TWO },
     Setting {
         name: "maxmemory-policy",
@@ -172,6 +174,7 @@ pub(crate) static SETTINGS: [Setting; 22] = [
         level: Level::THREE,
     },
     Setting { name: "reserve-keys", kind: Kind::Patterns, default: 0, level: Level::FOUR },
+    Setting { name: "reserve-users", kind: Kind::UserNames, default: 0, level: Level::FIVE },
 ];
 
 /// The definition of `maxmemory-policy` at feature levels without key eviction.
@@ -208,13 +211,18 @@ const DISK_LIMIT: usize = 18;
 const TRACKING_TABLE_MAX_KEYS: usize = 19;
 const LATENCY_MONITOR_THRESHOLD: usize = 20;
 pub(crate) const RESERVE_KEYS: usize = 21;
+pub(crate) const RESERVE_USERS: usize = 22;
 
-/// The tags of the records in `Encoded::records`. The first byte of a record identifies its type: one of these two
+/// The maximum length of the value of `reserve-users`.
+const USER_NAMES_BYTES_MAX: usize = 4096;
+
+/// The tags of the records in `Encoded::records`. The first byte of a record identifies its type: one of these
 /// tags, or `RECORD_MARK` for a function library. A record that begins with any other byte is an ACL user.
 ///
 /// A user's record is UTF-8 text, in which these bytes never occur.
 const RESERVE_KEYS_MARK: u8 = 254;
 const MOTION_MARK: u8 = 253;
+const RESERVE_USERS_MARK: u8 = 252;
 
 /// The value of a setting of microseconds that is switched off.
 const NEVER: u64 = u64::MAX;
@@ -303,6 +311,7 @@ impl Setting {
                 .map(|notifications| notifications.0)
                 .ok_or_else(|| "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".into()),
             Kind::Patterns => ReserveKeys::parse(bytes).map(|_| 0),
+            Kind::UserNames => parse_user_names(bytes).map(|_| 0),
         }
     }
 
@@ -314,19 +323,30 @@ impl Setting {
             Kind::MicrosOrNever => value.cast_signed() >= -1,
             Kind::Choice { words, .. } => value < words.len() as u64,
             Kind::Notifications => Notifications(value).is_valid(),
-            Kind::Patterns => value == 0,
+            Kind::Patterns | Kind::UserNames => value == 0,
         }
     }
 
-    fn show(&self, value: u64, patterns: &ReserveKeys) -> String {
+    fn show(&self, value: u64, settings: &Settings) -> String {
         match &self.kind {
             Kind::Bytes | Kind::Limit(_) | Kind::Measured | Kind::Integer(_) => value.to_string(),
             Kind::MicrosOrNever => value.cast_signed().to_string(),
             Kind::Choice { words, .. } => words[value as usize].to_owned(),
             Kind::Notifications => Notifications(value).show(),
-            Kind::Patterns => patterns.text().to_owned(),
+            Kind::Patterns => settings.reserve_keys().text().to_owned(),
+            Kind::UserNames => settings.reserve_users.as_deref().unwrap_or_default().to_owned(),
         }
     }
+}
+
+/// Parses the value of `reserve-users`, and returns the names with one space between them. `None` if there are none.
+pub(crate) fn parse_user_names(bytes: &[u8]) -> Result<Option<Arc<str>>, String> {
+    let text = str::from_utf8(bytes).ok().filter(|text| text.len() <= USER_NAMES_BYTES_MAX);
+    let text = text.ok_or_else(|| {
+        format!("argument must be names of users, in at most {USER_NAMES_BYTES_MAX} bytes of UTF-8")
+    })?;
+    let names: Vec<&str> = text.split_ascii_whitespace().collect();
+    Ok((!names.is_empty()).then(|| Arc::from(names.join(" "))))
 }
 
 /// Parses digits and a unit, such as `100mb`.
@@ -349,6 +369,8 @@ pub struct Settings {
     libraries: Arc<Libraries>,
     /// `None` until it is set.
     reserve_keys: Option<Arc<ReserveKeys>>,
+    /// The names in `reserve-users`, with one space between them. `None` if there are none.
+    reserve_users: Option<Arc<str>>,
     /// See [`slots_in_motion`](Self::slots_in_motion).
     motion: BTreeMap<u64, u16>,
 }
@@ -358,23 +380,27 @@ pub struct Settings {
 struct Encoded {
     changes: u64,
     values: Vec<u64>,
-    /// One record for each user, each function library, the value of `reserve-keys`, and each group in `motion`.
+    /// One record for each user, each function library, the values of `reserve-keys` and `reserve-users`, and each
+    /// group in `motion`.
     records: Vec<Bytes>,
 }
 
 impl From<Settings> for Encoded {
     fn from(
-        Settings { changes, values, users, libraries, reserve_keys, motion }: Settings,
+        Settings { changes, values, users, libraries, reserve_keys, reserve_users, motion }: Settings,
     ) -> Self {
         let user_items = Vec::<String>::from(users).into_iter().map(String::into_bytes);
         let key_items =
             reserve_keys.map(|keys| [&[RESERVE_KEYS_MARK], keys.text().as_bytes()].concat());
+        let name_items =
+            reserve_users.map(|names| [&[RESERVE_USERS_MARK], names.as_bytes()].concat());
         let group_items = motion.into_iter().map(|(group, slots)| {
             [&[MOTION_MARK][..], &group.to_le_bytes(), &slots.to_le_bytes()].concat()
         });
         let records = user_items
             .chain(libraries.iter().map(Library::to_record))
             .chain(key_items)
+            .chain(name_items)
             .chain(group_items);
         Self { changes, values, records: records.map(Bytes::from).collect() }
     }
@@ -387,6 +413,7 @@ impl TryFrom<Encoded> for Settings {
         let mut users = Vec::new();
         let mut libraries = Libraries::default();
         let mut reserve_keys = None;
+        let mut reserve_users = None;
         let mut motion = BTreeMap::new();
         for record in records {
             match &*record {
@@ -394,6 +421,7 @@ impl TryFrom<Encoded> for Settings {
                 [RESERVE_KEYS_MARK, text @ ..] => {
                     reserve_keys = Some(Arc::new(ReserveKeys::parse(text)?));
                 }
+                [RESERVE_USERS_MARK, text @ ..] => reserve_users = parse_user_names(text)?,
                 [MOTION_MARK, numbers @ ..] => {
                     let mut input = Input(numbers);
                     motion.insert(input.u64("group")?, u16::from_le_bytes(input.array("slots")?));
@@ -404,7 +432,8 @@ impl TryFrom<Encoded> for Settings {
             }
         }
         let users = users.try_into()?;
-        Ok(Self { changes, values, users, libraries: Arc::new(libraries), reserve_keys, motion })
+        let libraries = Arc::new(libraries);
+        Ok(Self { changes, values, users, libraries, reserve_keys, reserve_users, motion })
     }
 }
 
@@ -416,7 +445,7 @@ impl Settings {
 
     /// The Redis name of the eviction policy that applies above [`maxmemory`](Self::maxmemory).
     pub fn maxmemory_policy(&self) -> String {
-        SETTINGS[MAXMEMORY_POLICY].show(self.value(MAXMEMORY_POLICY), self.reserve_keys())
+        SETTINGS[MAXMEMORY_POLICY].show(self.value(MAXMEMORY_POLICY), self)
     }
 
     /// The policy, unless it is `noeviction`.
@@ -436,6 +465,12 @@ impl Settings {
 
     pub(crate) fn reserve_keys(&self) -> &ReserveKeys {
         self.reserve_keys.as_deref().unwrap_or(&reserve_keys::DEFAULT)
+    }
+
+    /// Whether `reserve-users` names this user, so that all its connections may write to the reserve of a full store.
+    #[doc(hidden)]
+    pub fn is_reserve_user(&self, name: &str) -> bool {
+        self.reserve_users.as_deref().is_some_and(|names| names.split(' ').any(|it| it == name))
     }
 
     /// While slots are migrating, the number of slots that `group` owns before the migrations, after them, or both.
@@ -567,9 +602,7 @@ impl Settings {
     pub(crate) fn pairs_at(&self, level: Level) -> impl Iterator<Item = (&'static str, String)> {
         let rows = SETTINGS.iter().enumerate().filter(move |(_, setting)| setting.level <= level);
         let value_at = |position| self.effective_value(position, self.member_memory());
-        rows.map(move |(position, setting)| {
-            (setting.name, setting.show(value_at(position), self.reserve_keys()))
-        })
+        rows.map(move |(position, setting)| (setting.name, setting.show(value_at(position), self)))
     }
 
     /// The users that `ACL SETUSER` has made or changed.
@@ -602,13 +635,14 @@ impl Settings {
 
     /// The settings that a node sends to a gateway that is logged in as `user`.
     ///
-    /// They contain that user's permissions, but no password hashes, other users or function libraries.
+    /// They contain that user's permissions, but no password hashes, other users or function libraries. They also omit
+    /// `reserve-users`, which the node applies for the gateway, and which a gateway of release 0.4.0 cannot decode.
     #[doc(hidden)]
     #[must_use]
     pub fn for_gateway_of(self, user: &User) -> Self {
         let mut users = Users::default();
         users.insert(user.clone().with_passwords(Some(Vec::new())));
-        Self { users, libraries: Arc::default(), ..self }
+        Self { users, libraries: Arc::default(), reserve_users: None, ..self }
     }
 
     /// The settings with which a gateway serves its clients, derived from the settings that it
@@ -639,6 +673,11 @@ impl Settings {
     /// Sets `reserve-keys`. The caller must increment the version.
     pub(crate) fn set_reserve_keys(&mut self, keys: ReserveKeys) {
         self.reserve_keys = Some(Arc::new(keys));
+    }
+
+    /// Sets `reserve-users` to the result of `parse_user_names`. The caller must increment the version.
+    pub(crate) fn set_reserve_users(&mut self, names: Option<Arc<str>>) {
+        self.reserve_users = names;
     }
 
     /// Sets, for each group, the [number of slots](Self::slots_in_motion) that determines its share of `maxmemory`
@@ -676,6 +715,7 @@ impl Settings {
         let is_unchanged = self.values.is_empty() && self.users.is_empty();
         self.values.iter().all(is_valid)
             && (self.reserve_keys.is_none() || SETTINGS[RESERVE_KEYS].level <= level)
+            && (self.reserve_users.is_none() || SETTINGS[RESERVE_USERS].level <= level)
             && (self.motion.is_empty() || level.rules().keeps_shares_in_motion)
             && (self.library_count() == 0 || level.rules().has_functions)
             && if self.changes == 0 { is_unchanged } else { has_settings(level) }

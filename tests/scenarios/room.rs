@@ -26,7 +26,7 @@ fn a_connection_that_has_taken_a_job_may_add_to_a_full_store() {
     let (nodes, mut producer) = cluster_with("maxmemory 100kb");
     let gateway = Gateway::start(&addrs_of(&nodes), "");
     execute(&mut producer, "RPUSH small 1 2 3 4");
-    let push = format!("RPUSH jobs {}", "j".repeat(1000));
+    let push = format!("APPEND notes {}", "j".repeat(1000));
     assert!((0..110).any(|_| is_refused(&mut producer, &push)));
 
     for take in ["BLPOP small 0", "EVAL return(redis.call('lpop','small')) 0"] {
@@ -38,6 +38,76 @@ fn a_connection_that_has_taken_a_job_may_add_to_a_full_store() {
     }
     assert!(is_refused(&mut producer, &push));
     execute(&mut producer, "SET notes:1 done");
+}
+
+/// Sends `push` until the store refuses it, and returns how often it was accepted.
+fn fill(producer: &mut redis::Connection, push: &str) -> usize {
+    (0..200).position(|_| is_refused(producer, push)).expect("the store gets full")
+}
+
+#[virtual_time::test]
+fn a_retry_on_another_connection_is_accepted_although_producers_keep_the_store_full() {
+    // The setting requires level 5.
+    let (nodes, mut admin) = cluster_with("maxmemory 1mb reserve-users nobody");
+    let gateway = Gateway::start(&addrs_of(&nodes), "");
+    let push = format!("LPUSH jobs {}", "j".repeat(10_000));
+
+    let at_node = [(); 3].map(|()| nodes.redis(nodes.leader()));
+    for [mut producer, mut worker, mut child] in [at_node, [(); 3].map(|()| gateway.redis())] {
+        for round in 0..40 {
+            fill(&mut producer, &push);
+            execute(&mut worker, "BRPOP jobs 0");
+            let accepted = fill(&mut producer, &push);
+            assert!(accepted <= 2, "a refused producer has added {accepted} jobs in place of one");
+            assert!(!is_refused(&mut child, &push), "round {round}");
+            execute(&mut worker, "BRPOP jobs 0");
+        }
+        let used = info_number(&mut admin, "used_memory").unwrap();
+        assert!(used < 1_100_000, "{used}");
+    }
+}
+
+#[virtual_time::test]
+fn producers_that_reconnect_leave_space_for_the_retries_at_a_workers_gateway() {
+    let (nodes, _) = cluster_with("maxmemory 1mb reserve-users nobody");
+    let gateway = Gateway::start(&addrs_of(&nodes), "");
+    let mut worker = gateway.redis();
+    let push = format!("LPUSH jobs {}", "j".repeat(10_000));
+
+    for round in 0..20 {
+        fill(&mut nodes.redis(1), &push);
+        execute(&mut worker, "BRPOP jobs 0");
+        fill(&mut nodes.redis(1), &push);
+        assert!(!is_refused(&mut gateway.redis(), &push), "round {round}");
+        execute(&mut worker, "BRPOP jobs 0");
+    }
+}
+
+#[virtual_time::test]
+fn a_user_in_reserve_users_can_write_after_producers_have_used_up_their_reserve() {
+    let (nodes, mut producer) = cluster_with("maxmemory 1mb reserve-users nobody");
+    execute(&mut producer, "ACL SETUSER worker on >secret ~* &* +@all");
+    let file = nodes.path().join("worker.password");
+    std::fs::write(&file, "secret\n").unwrap();
+    let gateway = Gateway::to(&nodes, &format!("--user worker --password-file {}", file.display()));
+    let mut at_node = nodes.redis(nodes.leader());
+    execute(&mut at_node, "AUTH worker secret");
+    let mut workers = [at_node, gateway.redis()];
+
+    // The `SREM` makes the producer count as a consumer.
+    execute(&mut producer, "SADD online a b");
+    execute(&mut producer, "SREM online a");
+    let push = format!("LPUSH jobs {}", "j".repeat(10_000));
+    fill(&mut producer, &push);
+    for worker in &mut workers {
+        assert!(is_refused(worker, &push));
+    }
+
+    execute(&mut producer, "CONFIG SET reserve-users worker");
+    for worker in &mut workers {
+        wait_for("the node has applied the setting", || (!is_refused(worker, &push)).then_some(()));
+    }
+    assert!(is_refused(&mut producer, &push));
 }
 
 #[virtual_time::test]

@@ -8,7 +8,7 @@ use crate::commands::prelude::*;
 use crate::glob::Pattern;
 use crate::operation::PATTERN_BYTES_MAX;
 use crate::reserve_keys::ReserveKeys;
-use crate::settings::{RESERVE_KEYS, SETTINGS};
+use crate::settings::{RESERVE_KEYS, RESERVE_USERS, SETTINGS, parse_user_names};
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -161,6 +161,7 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 
     let mut new_values = Vec::new();
     let mut reserve_keys = None;
+    let mut reserve_users = None;
     for (position, [_, text]) in positions.into_iter().zip(pairs) {
         let setting = SETTINGS[position].at(context.data.level());
         let refusal = |why: String| failed(setting.name.as_bytes(), &why);
@@ -171,6 +172,9 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
         if position == RESERVE_KEYS {
             reserve_keys = Some(ReserveKeys::parse(text).map_err(refusal)?);
         }
+        if position == RESERVE_USERS {
+            reserve_users = Some(parse_user_names(text).map_err(refusal)?);
+        }
     }
 
     if let Some([name, _]) = ignored.iter().find(|[_, text]| parse_integer(text).is_none()) {
@@ -179,6 +183,9 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 
     if let Some(keys) = reserve_keys {
         context.data.keyspace_mut().settings.set_reserve_keys(keys);
+    }
+    if let Some(names) = reserve_users {
+        context.data.keyspace_mut().settings.set_reserve_users(names);
     }
     if !new_values.is_empty() {
         context.data.keyspace_mut().settings.change(&new_values);

@@ -53,6 +53,8 @@ pub(crate) struct Effects {
     /// Whether a command that adds data has used a key that is not covered by the setting `reserve-keys`, or has named
     /// no key at all.
     pub(crate) has_added_elsewhere: bool,
+    /// Whether the unit has added anything other than elements of a list, a set, a sorted set or a stream.
+    pub(crate) has_added_non_elements: bool,
     /// Whether a command such as `RENAME` or `EXPIRE` has written. Such a command does not count as adding data, but
     /// [may grow](may_grow) the store anyway.
     pub(crate) has_moved: bool,
@@ -70,11 +72,12 @@ pub(crate) struct Effects {
 impl Effects {
     /// Records that `command` has written to `keyspace`.
     pub(crate) fn note<H>(&mut self, keyspace: &Keyspace, command: &Spec<H>, arguments: &[Bytes]) {
-        if command.needs_room_at(keyspace.level(), arguments) {
-            return self.note_addition(keyspace, command.keys_in(arguments));
-        }
         let has_elements =
             matches!(command.group, Group::List | Group::Set | Group::SortedSet | Group::Stream);
+        if command.needs_room_at(keyspace.level(), arguments) {
+            self.has_added_non_elements |= !has_elements;
+            return self.note_addition(keyspace, command.keys_in(arguments));
+        }
         let is_sweep = SWEEPS.contains(&command.name);
         self.has_moved |= may_grow(command);
         self.has_swept |= is_sweep;

@@ -122,7 +122,10 @@ fn role_of<B: AsRef<[u8]>>(context: &Context<'_>, unit: &[Op<B>]) -> Option<Writ
             scripting::allows_oom(&context.data, command, &arguments)
         })
     };
-    let is_on_listed_keys = !effects.has_added_elsewhere;
+    let ranks_claims = context.data.rules().ranks_reserve_claims;
+    let is_designated =
+        !effects.has_added_elsewhere || (ranks_claims && context.client.is_reserve_user);
+    let requeues = ranks_claims && context.client.may_requeue && !effects.has_added_non_elements;
     // A client expects a deletion to make space available at once. But a deleted collection counts as data until its
     // chunks are freed, and its size is unknown. So while such chunks remain, any unit may exceed the limit as far as a
     // queue consumer may.
@@ -130,12 +133,12 @@ fn role_of<B: AsRef<[u8]>>(context: &Context<'_>, unit: &[Op<B>]) -> Option<Writ
 
     Some(if effects.acts_as_consumer() {
         WriterRole::Taker
-    } else if context.client.is_consumer
-        || is_on_listed_keys
-        || may_be_garbage
-        || unit.iter().any(allows_oom)
-    {
+    } else if is_designated {
+        if ranks_claims { WriterRole::Designated } else { WriterRole::Consumer }
+    } else if context.client.is_consumer || may_be_garbage || unit.iter().any(allows_oom) {
         WriterRole::Consumer
+    } else if requeues {
+        WriterRole::Requeuer
     } else {
         WriterRole::Producer
     })

@@ -216,6 +216,7 @@ fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<
     | Op::Restricted { db, protocol, writes, words, .. }) = op
     else {
         if let Some(effects) = context.effects.as_mut().filter(|_| op.may_add_data()) {
+            effects.has_added_non_elements = true;
             effects.note_addition(context.data.keyspace(), op.added_keys());
         }
         return typed::execute(&mut context.data, op);

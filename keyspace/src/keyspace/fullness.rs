@@ -29,7 +29,15 @@ pub(crate) enum WriterRole {
     /// An ordinary writer, which may add no data to a full store. If its command starts below a limit, it may end
     /// slightly above that limit.
     Producer,
+    /// Adds elements on a connection that takes none, but comes from the same host as a consumer. It is probably a
+    /// worker's child process that retries a job. A producer on that host looks the same, so this role has the smallest
+    /// part of the reserve.
+    Requeuer,
+    /// Has recently taken elements, or has another claim to the reserve that the operator does not control. A producer
+    /// can get this role with one unrelated `SREM`, so its part ends below that of `Designated`.
     Consumer,
+    /// Writes only keys in `reserve-keys`, or is a user in `reserve-users`.
+    Designated,
     /// A consumer that removes elements in this very command or transaction. Part of the reserve is kept for this role,
     /// so that the store can be drained however much other consumers have added.
     Taker,
@@ -40,28 +48,32 @@ pub(crate) enum WriterRole {
 impl WriterRole {
     /// The size up to which this role may grow the data, if the reserve above `maxmemory` begins at `bytes`.
     fn bytes_max_above(self, bytes: u64) -> u64 {
-        let percent = match self {
-            Self::Producer => 2,
-            Self::Consumer => 15,
-            Self::Taker => 20,
-            Self::Mover => 22,
+        let per_mille = match self {
+            Self::Producer => 20,
+            Self::Requeuer => 80,
+            Self::Consumer => 150,
+            Self::Designated => 170,
+            Self::Taker => 200,
+            Self::Mover => 220,
         };
-        plus_percent(bytes, percent)
+        plus_per_mille(bytes, per_mille)
     }
 
     /// Like `bytes_max_above`, for the disk limit. This reserve is smaller, because compaction needs the rest of the
     /// disk.
     fn disk_bytes_max_above(self, bytes: u64) -> u64 {
         match self {
-            Self::Producer | Self::Consumer => self.bytes_max_above(bytes),
-            Self::Taker => plus_percent(bytes, 16),
-            Self::Mover => plus_percent(bytes, 17),
+            Self::Producer | Self::Requeuer | Self::Consumer => self.bytes_max_above(bytes),
+            Self::Designated => plus_per_mille(bytes, 155),
+            Self::Taker => plus_per_mille(bytes, 160),
+            Self::Mover => plus_per_mille(bytes, 170),
         }
     }
 }
 
-fn plus_percent(bytes: u64, percent: u64) -> u64 {
-    bytes.saturating_add(bytes.max(BASE_BYTES_MIN).saturating_mul(percent) / 100)
+fn plus_per_mille(bytes: u64, per_mille: u64) -> u64 {
+    let extra_bytes = u128::from(bytes.max(BASE_BYTES_MIN)) * u128::from(per_mille) / 1000;
+    bytes.saturating_add(extra_bytes as u64)
 }
 
 /// Returns the size at which the reserve begins. `limit` is the memory limit, and `bytes` is the size that the store

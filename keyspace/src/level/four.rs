@@ -6,4 +6,5 @@
 
 use super::rules::{self, Rules};
 
-pub(super) const RULES: Rules = Rules { has_stream_options_of_redis_8: false, ..rules::RULES };
+pub(super) const RULES: Rules =
+    Rules { has_stream_options_of_redis_8: false, ranks_reserve_claims: false, ..rules::RULES };

@@ -7,6 +7,7 @@ use super::costs::{Call, Cost, Work};
 use super::rules::Rules;
 
 pub(super) const RULES: Rules = Rules {
+    ranks_reserve_claims: false,
     state_version: 5,
     writes_blocks: false,
     has_collections: false,

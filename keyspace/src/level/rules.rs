@@ -12,6 +12,10 @@ use crate::operation::{UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX};
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "each is one difference between levels")]
 pub struct Rules {
+    /// Whether a full store gives a write less of the reserve if only its connection's history or its script's flags
+    /// entitle it, than if the operator has named its keys or its user. If not, all of them get the same part, and the
+    /// client flags `may_requeue` and `is_reserve_user` have no effect.
+    pub(crate) ranks_reserve_claims: bool,
     /// The version of the key-value state that snapshots are written in.
     pub state_version: u8,
     /// Whether snapshot files use the format with blocks and key filters (see `tree::section`), and are compacted in
@@ -108,6 +112,7 @@ pub struct Rules {
 
 /// The rules of the highest level.
 pub(super) const RULES: Rules = Rules {
+    ranks_reserve_claims: true,
     state_version: 6,
     writes_blocks: true,
     has_collections: true,

@@ -35,14 +35,22 @@ struct Part {
     is_transaction: bool,
 }
 
-/// The lowest bit of a [`Part`]'s flags.
-const FLAGS_SHIFT: u32 = 29;
+/// The lowest bit of a [`Part`]'s flags. A request has at most 2^26 operations.
+const FLAGS_SHIFT: u32 = 27;
+
+/// The bit of each of the [`ClientFlags`] in a [`Part`].
+const MAY_REQUEUE: u32 = 1 << 27;
+const IS_RESERVE_USER: u32 = 1 << 28;
+const WANTS_TAKEN_ANSWERS: u32 = 1 << 29;
+const IS_CONSUMER: u32 = 1 << 30;
+const TOUCHES_NO_KEYS: u32 = 1 << 31;
 
 /// Flags that the front end sets for one client of a batch. A build that does not know the feature level
 /// [`LEVEL`](Self::LEVEL) cannot decode a batch in which any flag is set.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct ClientFlags {
     /// Whether the client gets [`Answer::Taken`].
     pub wants_taken_answers: bool,
@@ -51,20 +59,38 @@ pub struct ClientFlags {
     pub is_consumer: bool,
     /// Whether it has sent `CLIENT NO-TOUCH ON`.
     pub touches_no_keys: bool,
+    /// Whether the client is on the same host as a queue consumer, and has not been refused recently. It may then add
+    /// elements to a full store, as a worker does to retry a job. Requires [`LEVEL_OF_CLAIMS`](Self::LEVEL_OF_CLAIMS).
+    pub may_requeue: bool,
+    /// Whether the setting `reserve-users` names the client's user. Requires
+    /// [`LEVEL_OF_CLAIMS`](Self::LEVEL_OF_CLAIMS).
+    pub is_reserve_user: bool,
 }
 
 impl ClientFlags {
     pub const LEVEL: Level = Level::FOUR;
 
+    /// The first level that knows `may_requeue` and `is_reserve_user`.
+    pub const LEVEL_OF_CLAIMS: Level = Level::FIVE;
+
     fn to_bits(self) -> u32 {
-        let bits =
-            [self.wants_taken_answers, self.is_consumer, self.touches_no_keys].map(u32::from);
-        (bits[0] | bits[1] << 1 | bits[2] << 2) << FLAGS_SHIFT
+        let bit = |is_set: bool, mask: u32| if is_set { mask } else { 0 };
+        bit(self.wants_taken_answers, WANTS_TAKEN_ANSWERS)
+            | bit(self.is_consumer, IS_CONSUMER)
+            | bit(self.touches_no_keys, TOUCHES_NO_KEYS)
+            | bit(self.may_requeue, MAY_REQUEUE)
+            | bit(self.is_reserve_user, IS_RESERVE_USER)
     }
 
     fn from_bits(bits: u32) -> Self {
-        let has = |nth: u32| bits >> (FLAGS_SHIFT + nth) & 1 == 1;
-        Self { wants_taken_answers: has(0), is_consumer: has(1), touches_no_keys: has(2) }
+        let has = |mask: u32| bits & mask != 0;
+        Self {
+            wants_taken_answers: has(WANTS_TAKEN_ANSWERS),
+            is_consumer: has(IS_CONSUMER),
+            touches_no_keys: has(TOUCHES_NO_KEYS),
+            may_requeue: has(MAY_REQUEUE),
+            is_reserve_user: has(IS_RESERVE_USER),
+        }
     }
 }
 
@@ -141,6 +167,23 @@ impl Batch {
     pub fn clear_flags(&mut self) {
         for part in &mut self.parts {
             part.ops %= 1 << FLAGS_SHIFT;
+        }
+    }
+
+    /// Corrects the [`ClientFlags`] in a batch from a gateway. It removes the flags that `level` does not support,
+    /// because a replica of an older release would misread them as an operation count. It also sets `is_reserve_user`
+    /// for all clients, because only a node can decide that.
+    #[doc(hidden)]
+    pub fn correct_flags(&mut self, level: Level, is_reserve_user: bool) {
+        if level < ClientFlags::LEVEL {
+            return self.clear_flags();
+        }
+        let has_claims = level >= ClientFlags::LEVEL_OF_CLAIMS;
+        for part in self.parts.iter_mut().filter(|part| **part != LINK) {
+            let mut flags = ClientFlags::from_bits(part.ops);
+            flags.may_requeue &= has_claims;
+            flags.is_reserve_user = has_claims && is_reserve_user;
+            part.ops = (part.ops % (1 << FLAGS_SHIFT)) | flags.to_bits();
         }
     }
 

@@ -1,13 +1,20 @@
 //! Tests of which writes a full store accepts and which it refuses.
 
 use crate::collection::tests::TestStore;
-use crate::{Answer, Batch, ClientFlags, Op, OpError, Protocol, execute_in_batch};
+use crate::{Answer, Batch, ClientFlags, Level, Op, OpError, Protocol, execute_in_batch};
 
 const LIMIT: u64 = 2_000_000;
 
-const PRODUCER: ClientFlags =
-    ClientFlags { wants_taken_answers: true, is_consumer: false, touches_no_keys: false };
+const PRODUCER: ClientFlags = ClientFlags {
+    wants_taken_answers: true,
+    is_consumer: false,
+    touches_no_keys: false,
+    may_requeue: false,
+    is_reserve_user: false,
+};
 const CONSUMER: ClientFlags = ClientFlags { is_consumer: true, ..PRODUCER };
+const REQUEUER: ClientFlags = ClientFlags { may_requeue: true, ..PRODUCER };
+const RESERVE_USER: ClientFlags = ClientFlags { is_reserve_user: true, ..PRODUCER };
 
 fn limit(store: &mut TestStore, is_disk_limit: bool) {
     if is_disk_limit {
@@ -19,8 +26,12 @@ fn limit(store: &mut TestStore, is_disk_limit: bool) {
 
 /// A store that a queue has filled, under `maxmemory` and under the disk limit.
 fn full_stores() -> [TestStore; 2] {
+    full_stores_at(Level::HIGHEST)
+}
+
+fn full_stores_at(level: Level) -> [TestStore; 2] {
     [false, true].map(|is_disk_limit| {
-        let mut store = TestStore::new();
+        let mut store = TestStore::at(level);
         store.check("SET note abc; ZADD window 1 a 2 b");
         limit(&mut store, is_disk_limit);
         repeat_until_refused(&mut store, PRODUCER, "RPUSH queue BIG");
@@ -97,8 +108,10 @@ fn a_full_store_refuses_writes_that_add_data_and_rolls_them_back_completely() {
 #[test]
 fn no_kind_of_write_can_exceed_the_reserve_and_pops_still_work() {
     for (flags, transaction, ends) in [
+        (REQUEUER, "RPUSH queue BIG", [108, 108]),
         (CONSUMER, "RPUSH queue BIG", [115, 115]),
-        (PRODUCER, "SET celery-task-meta-#n BIG", [115, 115]),
+        (RESERVE_USER, "RPUSH queue BIG", [117, 115]),
+        (PRODUCER, "SET celery-task-meta-#n BIG", [117, 115]),
         (
             PRODUCER,
             "EVAL #!lua~flags=allow-oom^redis.call('rpush','queue',ARGV[1]) 0 BIG",
@@ -134,6 +147,82 @@ fn a_script_that_takes_a_job_succeeds_after_consumers_have_used_up_their_reserve
         repeat_until_refused(&mut store, CONSUMER, "RPUSH queue BIG");
         let fetch = "EVAL redis.call('set','lock',ARGV[1]:sub(1,19000))~return~redis.call('rpoplpush','queue','active') 0 BIG";
         assert!(matches!(send(&mut store, PRODUCER, fetch)[..], [Answer::Taken(_)]));
+    }
+}
+
+#[test]
+fn a_weaker_claim_cannot_use_up_the_reserve_of_a_stronger_one() {
+    let job = format!("RPUSH queue {}", "j".repeat(1000));
+    for mut store in full_stores() {
+        for (weaker, stronger) in
+            [(PRODUCER, REQUEUER), (REQUEUER, CONSUMER), (CONSUMER, RESERVE_USER)]
+        {
+            repeat_until_refused(&mut store, weaker, "RPUSH queue BIG");
+            repeat_until_refused(&mut store, weaker, &job);
+            assert!(!is_refused(&mut store, stronger, &job), "{stronger:?}");
+        }
+        assert!(!is_refused(
+            &mut store,
+            PRODUCER,
+            &format!("HSET rq:worker:1 state {}", "s".repeat(1000))
+        ));
+    }
+}
+
+#[test]
+fn a_requeuer_may_add_only_elements_to_a_full_store() {
+    for mut store in full_stores() {
+        for elements in ["LPUSH queue job", "ZADD delayed 1 job", "XADD stream 1 a b"] {
+            assert!(!is_refused(&mut store, REQUEUER, elements), "{elements}");
+        }
+        for other in ["SET new 1", "HSET hash a 1", "LPUSH queue job; SET new 1"] {
+            assert!(is_refused(&mut store, REQUEUER, other), "{other}");
+        }
+    }
+}
+
+#[test]
+fn level_four_gives_a_consumer_as_much_reserve_as_the_listed_keys() {
+    for mut store in full_stores_at(Level::FOUR) {
+        assert!(is_refused(&mut store, REQUEUER, "RPUSH queue BIG"));
+        assert!(is_refused(&mut store, RESERVE_USER, "RPUSH queue BIG"));
+        let percent = repeat_until_refused(&mut store, CONSUMER, "RPUSH queue BIG");
+        assert!((113..=116).contains(&percent), "{percent} %");
+        assert!(is_refused(&mut store, PRODUCER, "HSET rq:worker:1 state BIG"));
+    }
+}
+
+#[test]
+fn reserve_users_survives_a_restart_and_is_not_sent_to_gateways() {
+    let mut store = TestStore::new();
+    store.call(["CONFIG", "SET", "reserve-users", " mail\n reports "]);
+    store.call(["ACL", "SETUSER", "mail", "on"]);
+    store.restart();
+
+    store.check("CONFIG GET reserve-users => *2 $13 reserve-users $12 mail reports");
+    let settings = store.keyspace.settings();
+    assert!(settings.is_reserve_user("mail") && !settings.is_reserve_user("report"));
+    let user = settings.users().get(b"mail".as_slice()).unwrap();
+    assert!(!settings.clone().for_gateway_of(user).is_reserve_user("mail"));
+}
+
+#[test]
+fn a_node_corrects_the_flags_that_a_gateway_has_sent() {
+    let batch_with = |flags| {
+        let mut batch = Batch::default();
+        batch.push_client(3, &[0..1, 1..3], flags);
+        batch
+    };
+    let both = ClientFlags { is_reserve_user: true, ..REQUEUER };
+    for (sent, level, is_reserve_user, expected) in [
+        (both, Level::THREE, true, ClientFlags::default()),
+        (both, Level::FOUR, true, PRODUCER),
+        (both, Level::FIVE, false, REQUEUER),
+        (PRODUCER, Level::FIVE, true, RESERVE_USER),
+    ] {
+        let mut batch = batch_with(sent);
+        batch.correct_flags(level, is_reserve_user);
+        assert_eq!(batch, batch_with(expected), "at level {level}");
     }
 }
 

@@ -9,6 +9,7 @@ pub(super) mod awaited;
 mod channel_pattern;
 pub(super) mod clients;
 pub(super) mod cluster_query;
+pub(super) mod consumers;
 pub(super) mod denials;
 pub(super) mod drops;
 pub(super) mod figures;
@@ -52,6 +53,7 @@ use self::audit::Audit;
 use self::awaited::{AwaitedKeys, Barrier};
 use self::clients::{Client, Clients, cannot_push};
 use self::cluster_query::ClusterQueries;
+use self::consumers::ClientHosts;
 use self::denials::Denials;
 use self::drops::{DropReason, Drops};
 use self::figures::{FrontEndFigures, RequestStats};
@@ -148,6 +150,7 @@ pub struct FrontEnd {
     pub(super) options: RespOptions,
     clients_max: AtomicUsize,
     pub(super) clients: Clients,
+    pub(super) client_hosts: Arc<ClientHosts>,
     pub(super) users: Arc<KnownUsers>,
     pub(super) denials: Denials,
     pub(super) audit: Audit,
@@ -212,6 +215,7 @@ impl FrontEnd {
             clients_max: AtomicUsize::new(options.affordable_clients()),
             options,
             clients: Clients::default(),
+            client_hosts: Arc::default(),
             subscriptions: Arc::new(subscriptions),
             sentinel_subscriptions: Arc::default(),
             cluster_queries: ClusterQueries::default(),

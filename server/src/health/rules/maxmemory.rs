@@ -28,7 +28,8 @@ pub(super) fn findings(view: &ClusterView, groups: &[Group]) -> Vec<Finding> {
             _ => (format!("The data of {}", listed("group", &ids)), "a group's share of maxmemory"),
         };
         let sentence = format!("{data} takes more than {extent}{bound} ({limit} bytes): {effect}.");
-        let fix = "Delete keys, or raise the limit with CONFIG SET maxmemory.";
+        let fix = "Delete keys, or raise the limit with CONFIG SET maxmemory. If queue workers enqueue or retry \
+             jobs, name their users in reserve-users, or those jobs may be lost.";
         (!ids.is_empty()).then(|| Finding { groups: ids, ..Finding::new(kind, sentence, fix) })
     };
     let reached = finding(Kind::MaxmemoryReached, &full, "", "writes that add to it are refused");

@@ -302,6 +302,7 @@ fn a_group_near_its_share_of_maxmemory_is_a_warning_and_beyond_it_critical() {
         assert_eq!(assess(&view).serves_all_keys(), bytes <= 1000);
     }
     assert_eq!(assess(&view).findings[0].groups, [2]);
+    assert!(assess(&view).findings[0].fix.contains("reserve-users"));
 }
 
 /// A list of the first `count` machines.

@@ -38,7 +38,8 @@ pub(super) fn findings(view: &ClusterView, groups: &[Group]) -> Vec<Finding> {
                 "{store} has more data than its disks have room for ({} MiB): writes that add to it are refused.",
                 limit >> 20
             );
-            let fix = "Let workers empty the queues, delete keys, or enlarge the disks.";
+            let fix = "Let workers empty the queues, delete keys, or enlarge the disks. If queue workers enqueue or \
+                 retry jobs, name their users in reserve-users, or those jobs may be lost.";
             let finding = Finding::new(Kind::DiskLimitReached, sentence, fix);
             findings.push(Finding { severity: Severity::Critical, groups: vec![*id], ..finding });
         }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use oarlock_keyspace::{ClientFlags, Level};
+use oarlock_keyspace::Level;
 use oarlock_kvserver::resp::gateway::{Checked, GatewayUser};
 use oarlock_kvserver::sharding::{
     Action, Counted, RequestOutcome, Scope, ServiceRequest, scope_of,
@@ -50,10 +50,8 @@ pub(super) fn admit(
     limits: SizeLimits,
     level: Level,
 ) -> Result<Admitted, Forbidden> {
-    // Remove the clients' flags if the feature level does not support them. A replica of an older release would misread
-    // them as an operation count.
-    if let Some(batch) = request.batch.as_mut().filter(|_| level < ClientFlags::LEVEL) {
-        batch.clear_flags();
+    if let Some(batch) = &mut request.batch {
+        batch.correct_flags(level, user.is_reserve_user());
     }
     let sent = request.callers.take();
     let mut op_count = 0;

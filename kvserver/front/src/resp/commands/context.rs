@@ -14,7 +14,7 @@ use oarlock_keyspace::commands::{
 };
 use oarlock_keyspace::users::DEFAULT_USER;
 use oarlock_keyspace::{
-    Answer, Bytes, Caller, ClientFlags, Level, Message, Protocol, SizeLimits, Watched,
+    Answer, Bytes, Caller, ClientFlags, Level, Message, OpError, Protocol, SizeLimits, Watched,
 };
 
 use crate::resp::libraries::Need;
@@ -22,16 +22,13 @@ use crate::resp::pipeline::Ops;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
 use crate::resp::server_state::cluster_query::ClusterQuery;
+use crate::resp::server_state::consumers::QueueHistory;
 use crate::resp::server_state::monitor::Monitor;
 use crate::resp::server_state::question::{Findings, Question};
 use crate::resp::server_state::saving::Piece;
 use crate::resp::server_state::subscriptions::{Subscriber, Topic};
 use crate::resp::server_state::tracker::Tracker;
 use crate::resp::server_state::users::Login;
-
-/// How long a client counts as a queue consumer after it has popped elements. A consumer may still
-/// write when the store is full; see `ClientState::consumes_until`.
-const CONSUMER_FOR: Duration = Duration::from_secs(60);
 
 /// The row of a command in the front end's table.
 pub(crate) type Command = Spec<Handler>;
@@ -192,11 +189,13 @@ pub(crate) struct ClientState {
     pub(crate) has_sent_readonly: bool,
     /// Whether the client's reads do not count as accesses for key eviction.
     pub(crate) touches_no_keys: bool,
-    /// Until when the client counts as a *consumer*, because it has recently popped elements. A
-    /// consumer may use the *reserve*, which is extra space above the memory limit of a full store.
-    /// So even when the store is full, a scheduler can push the job that it has just removed, and a
-    /// worker can record the job that it has just popped.
-    consumes_until: Option<Instant>,
+    /// Determines whether the client may use the *reserve*, which is extra space above the memory
+    /// limit of a full store. So even when the store is full, a scheduler can push the job that it
+    /// has just removed, and a worker can record or retry the job that it has just popped.
+    queue_history: QueueHistory,
+    /// Whether `reserve-users` names the client's user. `None` if the login or the settings have
+    /// changed since that was looked up.
+    is_reserve_user: Option<bool>,
     /// The cluster query for the current command.
     pub(in crate::resp) cluster_query: Option<Arc<ClusterQuery>>,
     /// Whether the last blocking command found data immediately.
@@ -216,6 +215,7 @@ impl ClientState {
     /// The state of a new connection.
     pub(in crate::resp) fn new(client: Arc<Client>, front: &FrontEnd) -> Self {
         let resends_at_switch = client.needs(Need::WritesWithheldAtSwitch);
+        let queue_history = QueueHistory::new(&front.client_hosts, &client.addr);
         let mut state = Self {
             client,
             protocol: Protocol::Resp2,
@@ -233,7 +233,8 @@ impl ClientState {
             wants_only_file: false,
             has_sent_readonly: false,
             touches_no_keys: false,
-            consumes_until: None,
+            queue_history,
+            is_reserve_user: None,
             resends_at_switch,
             awaited_kills: None,
             cluster_query: None,
@@ -253,6 +254,7 @@ impl ClientState {
         let changes = front.store.settings_changes();
         let has_changed = std::mem::replace(&mut self.settings_changes, changes) != changes;
         if has_changed {
+            self.is_reserve_user = None;
             self.limits = front.store.size_limits();
             self.latency_threshold = front.store.settings().latency_threshold();
             self.has_eviction_policy = front.store.settings().evicts(true);
@@ -270,26 +272,43 @@ impl ClientState {
     }
 
     /// The client's flags for its next request.
-    pub(crate) fn flags(&self, front: &FrontEnd) -> ClientFlags {
+    pub(crate) fn flags(&mut self, front: &FrontEnd) -> ClientFlags {
+        let level = front.store.known_level();
         let mut flags = ClientFlags::default();
-        if front.store.known_level() >= ClientFlags::LEVEL {
+        if level >= ClientFlags::LEVEL {
             flags.wants_taken_answers = true;
-            flags.is_consumer = self.consumes_until.is_some_and(|until| Instant::now() < until);
+            flags.is_consumer = self.queue_history.is_consumer();
             flags.touches_no_keys = self.touches_no_keys;
+        }
+        if level >= ClientFlags::LEVEL_OF_CLAIMS {
+            flags.may_requeue = self.queue_history.may_requeue();
+
+            let login = self.login.as_ref();
+            let look_up =
+                || login.is_some_and(|it| front.store.settings().is_reserve_user(it.user.name()));
+            flags.is_reserve_user = *self.is_reserve_user.get_or_insert_with(look_up);
         }
         flags
     }
 
-    /// Marks the client as a queue consumer if the `answers` show that it has popped elements. Only
-    /// the store knows whether a script has popped any, and it signals that with `Answer::Taken`.
-    /// Returns the `answers` with each `Taken` turned into a plain reply.
-    pub(crate) fn note_takes<'a>(&mut self, answers: &'a [Answer]) -> Cow<'a, [Answer]> {
+    /// Marks the client as a producer if a full store has refused its write, and as a queue consumer
+    /// if the `answers` show that it has popped elements. Only the store knows whether a script has
+    /// popped any, and it signals that with `Answer::Taken`. Returns the `answers` with each `Taken`
+    /// turned into a plain reply.
+    pub(crate) fn note_answers<'a>(&mut self, answers: &'a [Answer]) -> Cow<'a, [Answer]> {
+        let is_refusal = |answer: &Answer| {
+            matches!(answer, Answer::Error(OpError::OutOfMemory | OpError::DisksAreFull))
+        };
+        if answers.iter().any(is_refusal) {
+            self.queue_history.note_refusal();
+        }
+
         let is_marked = |answer: &Answer| matches!(answer, Answer::Taken(_));
         if !answers.iter().any(|it| is_marked(it) || matches!(it, Answer::Delivered(_))) {
             return answers.into();
         }
 
-        self.consumes_until = Some(Instant::now() + CONSUMER_FOR);
+        self.queue_history.note_take();
         if !answers.iter().any(is_marked) {
             return answers.into();
         }
@@ -337,6 +356,7 @@ impl ClientState {
             login.as_ref().map_or(DEFAULT_USER, |it| it.user.name()).clone_into(&mut details.user);
         });
         self.login = login;
+        self.is_reserve_user = None;
     }
 
     /// Builds the operation for a data command. A script is restricted to the client's permissions.

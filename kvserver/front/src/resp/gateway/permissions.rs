@@ -67,6 +67,11 @@ impl GatewayUser {
         ["evalsha", "evalsha_ro"].into_iter().any(|name| may_run(&self.login, name))
     }
 
+    /// Whether the setting `reserve-users` names the user.
+    pub fn is_reserve_user(&self) -> bool {
+        self.front.store.settings().is_reserve_user(self.login.user.name())
+    }
+
     /// Whether a `CLIENT PAUSE` is in effect.
     pub fn is_paused(&self) -> bool {
         self.front.is_paused()

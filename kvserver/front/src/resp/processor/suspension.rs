@@ -314,7 +314,7 @@ impl CommandProcessor {
         took: Duration,
         out: &mut Vec<u8>,
     ) -> Option<StoreRequest> {
-        let result = result.map(|answers| self.state.note_takes(answers));
+        let result = result.map(|answers| self.state.note_answers(answers));
         let result = result.as_deref().map_err(|error| *error);
         let noted = result.ok().and_then(|it| level_note::added_to(it, &*self.front.store));
         let mut result = noted.as_deref().map_or(result, Ok);

@@ -10,13 +10,17 @@ use crate::nodes::world::World;
 const LIMIT_BYTES: usize = 256 << 10;
 const JOB_BYTES: usize = 8 << 10;
 
-/// The most jobs that the store may accept. One more job than fits is allowed, because the write that takes the data
-/// above `maxmemory` is still accepted.
-const JOBS_MAX: usize = LIMIT_BYTES / JOB_BYTES + 1;
+/// The reserve that a connection may use to requeue jobs while a consumer on its host is connected. It is 8 % of
+/// 1 MiB, because the limit is lower than that.
+const REQUEUE_BYTES: usize = (1 << 20) * 8 / 100;
+
+/// The most jobs that the store may accept. The producers may share a host with consumers, so they may also fill the
+/// reserve for requeued jobs.
+const JOBS_MAX: usize = (LIMIT_BYTES + REQUEUE_BYTES) / JOB_BYTES;
 
 pub(super) fn run(world: &'static World) {
     // Push on connections that never pop. A connection that has popped a job counts as a queue consumer, and may write
-    // to a reserve of space above `maxmemory`. Its pushes would not be refused at the limit.
+    // to a larger reserve above `maxmemory`.
     let mut producers = Clients::new(world);
     let mut workers = Clients::new(world);
     for round in (0..).take_while(|_| world.has_faults()) {
