@@ -7,7 +7,7 @@ use super::application::Application;
 use super::as_app;
 use crate::health::watched::{get, wait_until_ready};
 use crate::support::commands::{execute, query};
-use crate::support::gateway::Gateway;
+use crate::support::gateway::{Gateway, addrs_of};
 use crate::support::processes::{Nodes, wait_for};
 
 const RULES: &str = "~* &* +@all -@admin";
@@ -68,6 +68,30 @@ fn a_gateway_with_a_wrong_password_is_not_ready_until_its_file_is_corrected() {
     write_password(&nodes, "new-password\n");
     wait_until_ready(gateway.http_port);
     assert_eq!(query(&mut gateway.redis(), "INCR count"), Ok(2));
+}
+
+/// Starts a gateway that the nodes refuse until the password file is corrected, so that it has no settings yet.
+fn refused_gateway(nodes: &Nodes) -> Gateway {
+    let flags = as_app(nodes, &mut nodes.redis(nodes.leader()), RULES);
+    write_password(nodes, "mistyped\n");
+    let gateway = Gateway::start(&addrs_of(nodes), &flags);
+    sleep(RELOAD_TIME);
+    gateway
+}
+
+#[virtual_time::test]
+fn a_client_that_connects_before_any_node_serves_the_gateway_keeps_its_login() {
+    let nodes = Nodes::start();
+    let gateway = refused_gateway(&nodes);
+    let mut redis = gateway.redis();
+    // A lost login aborts a transaction. Outside a transaction, it shows only in a rare race, as `NOAUTH`.
+    execute(&mut redis, "MULTI");
+
+    write_password(&nodes, "app-password\n");
+    wait_until_ready(gateway.http_port);
+    sleep(RELOAD_TIME);
+    execute(&mut redis, "INCR count");
+    assert_eq!(query(&mut redis, "EXEC"), Ok(vec![1_u64]));
 }
 
 /// Whether a new connection can log in as the gateway's user with `password`.

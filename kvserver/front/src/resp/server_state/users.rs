@@ -82,6 +82,9 @@ pub(in crate::resp) enum Proof {
 #[derive(Clone, Debug)]
 pub(in crate::resp) struct Login {
     pub(in crate::resp) user: Arc<User>,
+    /// Whether the connection has logged in as the default user. The name of `user` does not tell: a gateway's default
+    /// user has the name of the gateway's own user, and that name leads to an entry which requires a password.
+    is_default: bool,
     /// The ACL version (the change count of the settings) at which `user` was current.
     changes: u64,
     /// The credential, kept until it has been checked against a current ACL.
@@ -226,7 +229,9 @@ impl KnownUsers {
         let unconfirmed = (!self.can_confirm()).then_some(proof);
         let changes = self.changes();
         let user = self.get(name).filter(|user| proof.is_good_for(user))?;
-        Some(Login { user, changes, unconfirmed, is_keeping_up: self.store.is_keeping_up() })
+        let is_default = name == DEFAULT_USER.as_bytes();
+        let is_keeping_up = self.store.is_keeping_up();
+        Some(Login { user, is_default, changes, unconfirmed, is_keeping_up })
     }
 
     /// The login of a connection that has not named a user, if it gets one.
@@ -256,7 +261,8 @@ impl KnownUsers {
             return Review::Unchanged;
         }
 
-        let user = match self.get(login.user.name().as_bytes()) {
+        let name = if login.is_default { DEFAULT_USER } else { login.user.name() };
+        let user = match self.get(name.as_bytes()) {
             Some(user)
                 if proof.map_or(user.is_same_as(&login.user), |it| it.is_good_for(&user)) =>
             {
