@@ -7,7 +7,7 @@ use redis::{Commands as _, FromRedisValue as _};
 
 use crate::health::watched::{get, wait_until_ready};
 use crate::support::commands::{execute, query, run_at};
-use crate::support::gateway::Gateway;
+use crate::support::gateway::{Gateway, addrs_of};
 use crate::support::processes::{Nodes, run, run_err, wait_for};
 
 #[virtual_time::test]
@@ -55,6 +55,24 @@ fn the_tools_list_a_gateway_and_its_probe_says_why_it_does_not_serve() {
     assert!(page.body.contains("`oarlock health`"), "{}", page.body);
     assert_eq!(get(gateway.http_port, "/livez").code, 200);
     assert!(get(gateway.http_port, "/metrics").body.contains("oarlock_gateway_ready 0"));
+}
+
+#[virtual_time::test]
+fn an_outage_error_mentions_join_only_if_no_node_has_ever_served_the_gateway() {
+    let mut nodes = Nodes::start();
+    let served = Gateway::start(&addrs_of(&nodes), "");
+    wait_until_ready(served.http_port);
+    (1..=3).for_each(|id| nodes.kill(id));
+    let unserved = Gateway::start(&addrs_of(&nodes), "");
+
+    for (gateway, mentions_join) in [(served, false), (unserved, true)] {
+        let error = wait_for("the gateway notices the outage", || {
+            let error = query::<()>(&mut gateway.redis(), "GET a").unwrap_err().to_string();
+            error.contains("no node serves this gateway").then_some(error)
+        });
+        assert_eq!(error.contains("--join"), mentions_join, "{error}");
+        assert!(error.contains("`oarlock health`") && !error.contains("newer than"), "{error}");
+    }
 }
 
 #[virtual_time::test]

@@ -80,6 +80,18 @@ fn refused_gateway(nodes: &Nodes) -> Gateway {
 }
 
 #[virtual_time::test]
+fn the_error_for_a_wrong_password_file_names_the_cause_and_the_fix() {
+    let nodes = Nodes::start();
+    let gateway = refused_gateway(&nodes);
+
+    let error = query::<()>(&mut gateway.redis(), "GET a").unwrap_err();
+    assert_eq!(error.code(), Some("CLUSTERDOWN"));
+    for words in ["the user or the password is wrong", "--password-file"] {
+        assert!(error.to_string().contains(words), "{error}");
+    }
+}
+
+#[virtual_time::test]
 fn a_client_that_connects_before_any_node_serves_the_gateway_keeps_its_login() {
     let nodes = Nodes::start();
     let gateway = refused_gateway(&nodes);

@@ -49,10 +49,13 @@ const OTHER_CLUSTER: &str = "the node there is of another cluster than the one t
 pub(super) enum Outage {
     #[error("the nodes refuse this gateway: {0}")]
     Refused(String),
-    #[error(
-        "no node serves this gateway at {0}; see `oarlock health`. --join takes the client addresses of nodes that are newer than 0.3.0"
-    )]
+    #[error("no node serves this gateway at {0}; see `oarlock health`")]
     Unreached(String),
+    /// Like `Unreached`, if no node has replied since the gateway started.
+    #[error(
+        "no node serves this gateway at {0}; check that --join has the nodes' client addresses, and see `oarlock health`"
+    )]
+    NeverReached(String),
     #[error("a node refuses this gateway, and no other serves it: {0}")]
     RefusedByFew(String),
 }
@@ -136,7 +139,7 @@ impl Nodes {
             members: BTreeMap::new(),
             cluster: None,
         };
-        let outage = Some(Outage::Unreached(addresses.join(", ")));
+        let outage = Some(Outage::NeverReached(addresses.join(", ")));
         Self {
             access: Mutex::new(access),
             search: Mutex::new(search),
@@ -411,12 +414,12 @@ impl Search {
         let is_of_most = self.members.is_empty() || 2 * member_refusals.len() > self.members.len();
         let seed_refusals = self.seeds.iter().filter_map(|seed| refusal(seed.probe.as_ref()?));
 
+        let addresses = || self.seeds.iter().map(|it| &*it.address).collect::<Vec<_>>().join(", ");
         match member_refusals.into_iter().chain(seed_refusals).next() {
             Some(why) if is_of_most => Outage::Refused(why),
             Some(why) => Outage::RefusedByFew(why),
-            None => Outage::Unreached(
-                self.seeds.iter().map(|it| &*it.address).collect::<Vec<_>>().join(", "),
-            ),
+            None if self.cluster.is_none() => Outage::NeverReached(addresses()),
+            None => Outage::Unreached(addresses()),
         }
     }
 }
