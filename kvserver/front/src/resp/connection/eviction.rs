@@ -19,9 +19,11 @@ use crate::resp::pipeline::Unanswered;
 const REFUSED: &[u8] = b"-OOM not executed: this connection held the most when the node's memory \
     for clients ran out; reconnect, and send less before reading the replies\r\n";
 
-/// The reply in place of one that was dropped.
-const DROPPED: &[u8] = b"-UNKNOWNRESULT the command may have taken effect, but its reply was \
-    dropped when the node's memory for clients ran out; reconnect, and ask for less at a time\r\n";
+/// The reply in place of one that was dropped. The output buffer does not record which command a reply belongs to, so
+/// the text must be right for reads and writes alike.
+const DROPPED: &[u8] = b"-UNKNOWNRESULT the reply was dropped when the node's memory for clients \
+    ran out; reconnect, and ask for less at a time. Any read can be repeated, but a write only if \
+    it is idempotent\r\n";
 
 /// This many errors are written at a time.
 const ERRORS_PER_WRITE: usize = 16;
@@ -133,5 +135,23 @@ impl Eviction {
     /// The memory that is held, in bytes.
     pub(super) fn kept_bytes(&self) -> usize {
         self.parser.kept_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::parse::ParseLimits;
+
+    #[test]
+    fn the_error_for_a_dropped_reply_does_not_say_that_a_read_has_an_effect() {
+        let now = Instant::now();
+        let mut eviction = Eviction::new(Parser::new(ParseLimits::NORMAL), 0, now);
+        eviction.add_dropped(1);
+
+        let mut out = Vec::new();
+        assert!(eviction.write_errors(&mut out, now));
+        let error = String::from_utf8(out).unwrap();
+        assert!(error.starts_with("-UNKNOWNRESULT ") && !error.contains("effect"), "{error}");
     }
 }
