@@ -152,6 +152,11 @@ impl Collector for GatewayMetrics {
             "The members that do not serve the gateway",
             gateway.unreached_nodes as u64,
         )?;
+        out.counter(
+            "gateway_failovers",
+            "How often the gateway has followed the leadership of a group to another node",
+            gateway.failovers,
+        )?;
         out.gauge("memory_resident_bytes", "The process's memory", front.resident_bytes)?;
         out.clients(front)
     }

@@ -58,6 +58,26 @@ fn the_tools_list_a_gateway_and_its_probe_says_why_it_does_not_serve() {
 }
 
 #[virtual_time::test]
+fn a_metric_counts_each_failover_once() {
+    let mut nodes = Nodes::start();
+    let gateway = Gateway::to(&nodes, "");
+    let mut redis = gateway.redis();
+    let mut count_after_a_write = || {
+        execute(&mut redis, "INCR count");
+        // Every node that runs reports the leader in this time.
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        let metrics = get(gateway.http_port, "/metrics").body;
+        let count =
+            metrics.lines().find_map(|it| it.strip_prefix("oarlock_gateway_failovers_total "));
+        count.expect(&metrics).parse::<u64>().unwrap()
+    };
+
+    let before = count_after_a_write();
+    nodes.kill(nodes.leader());
+    assert_eq!(count_after_a_write(), before + 1);
+}
+
+#[virtual_time::test]
 fn an_outage_error_mentions_join_only_if_no_node_has_ever_served_the_gateway() {
     let mut nodes = Nodes::start();
     let served = Gateway::start(&addrs_of(&nodes), "");

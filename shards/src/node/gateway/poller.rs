@@ -16,7 +16,7 @@ use oarlock_kvserver::resp::gateway::GatewayProfile;
 use oarlock_kvserver::resp::{CaughtUp, FrontEnd};
 use oarlock_kvserver::sharding::{FEED_AGE_MAX, LeaderHint};
 use oarlock_kvserver::{ExecuteError, KeyCounts, NodeRole, NodeStatus, Settings};
-use oarlock_raft::PeerId;
+use oarlock_raft::{PeerId, Term};
 use oarlock_rpc::codec;
 use parking_lot::Mutex;
 
@@ -78,6 +78,9 @@ pub(super) struct KnownState {
     /// The report with the highest commit index.
     report: Mutex<Option<Arc<Report>>>,
     is_refused: AtomicBool,
+    /// The latest term in which each group is known to have had a leader, and the node that led in it.
+    leaders: Mutex<BTreeMap<GroupId, (Term, PeerId)>>,
+    failovers: AtomicU64,
 }
 
 /// The work in progress that the `NodePoller` must complete, or that makes it poll more often.
@@ -106,6 +109,24 @@ impl KnownState {
 
     pub(super) fn is_refused(&self) -> bool {
         self.is_refused.load(Ordering::Acquire)
+    }
+
+    /// How often the leadership of a group has moved to another node.
+    pub(super) fn failovers(&self) -> u64 {
+        self.failovers.load(Ordering::Relaxed)
+    }
+
+    /// Counts each change of leader once, although several nodes report it, and some reports are stale.
+    fn count_failovers(&self, reports: &[Arc<Report>]) {
+        let mut leaders = self.leaders.lock();
+        for group in reports.iter().flat_map(|report| &report.groups) {
+            let Some((term, node)) = group.leader else { continue };
+            let (known_term, known_node) = *leaders.entry(group.group).or_insert((term, node));
+            if term > known_term {
+                leaders.insert(group.group, (term, node));
+                self.failovers.fetch_add(u64::from(node != known_node), Ordering::Relaxed);
+            }
+        }
     }
 
     pub(super) fn key_counts(&self) -> KeyCounts {
@@ -369,6 +390,7 @@ impl Section for NodePoller {
         if let Some(furthest) = findings.reports.iter().max_by_key(|it| it.status.commit_index) {
             *self.known.report.lock() = Some(Arc::clone(furthest));
         }
+        self.known.count_failovers(&findings.reports);
         self.update_groups(&findings.reports);
         for (_, done) in current {
             done(Ok(()));

@@ -55,6 +55,8 @@ pub struct GatewayFigures {
     pub serving_nodes: usize,
     /// The number of members that have not served it for some seconds.
     pub unreached_nodes: usize,
+    /// How often it has followed the leadership of a group to another node.
+    pub failovers: u64,
     /// Why commands fail, if some do.
     pub trouble: Option<String>,
 }
@@ -155,15 +157,16 @@ impl RunningGateway {
 
     /// Returns a function that reports the current state of the gateway's connections to its cluster.
     pub fn watcher(&self) -> impl Fn() -> GatewayFigures + Send + Sync + use<> {
-        let nodes = Arc::clone(&self.poller.nodes);
-        let view = Arc::clone(&self.poller.clients.view);
+        let poller = Arc::clone(&self.poller);
         move || {
-            let view = view.get();
+            let nodes = &poller.nodes;
+            let view = poller.clients.view.get();
             let without_leader = |it: &GroupId| format!("{it} has no leader; see `oarlock health`");
             let outage = nodes.outage().map(|it| it.to_string());
             GatewayFigures {
                 serving_nodes: nodes.serving_count(),
                 unreached_nodes: nodes.unreached().len(),
+                failovers: poller.known.failovers(),
                 trouble: outage.or_else(|| view.leaderless.first().map(without_leader)),
             }
         }
