@@ -91,7 +91,8 @@ impl SizeLimits {
     };
 
     /// No store has higher limits.
-    pub(crate) const CEILING: Self = Self {
+    #[doc(hidden)]
+    pub const CEILING: Self = Self {
         value_bytes: VALUE.ceiling as usize,
         request_bytes: REQUEST.ceiling as usize,
         reply_bytes: REPLY.ceiling as usize,

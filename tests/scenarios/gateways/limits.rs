@@ -38,6 +38,31 @@ fn a_reply_may_take_a_quarter_of_the_memory_and_the_error_names_that_limit() {
     assert!(error.contains("33554432 bytes (a quarter of this gateway's memory)"), "{error}");
 }
 
+#[virtual_time::test]
+fn a_command_that_arrives_before_the_first_report_is_held_to_the_limits_of_the_cluster() {
+    let nodes = Nodes::start();
+    let mut admin = nodes.redis(nodes.leader());
+    execute(&mut admin, "CONFIG SET client-query-buffer-limit 8mb");
+    let addr = free_addr();
+    let gateway = Gateway::start(&[addr.to_string()], "--wait 30s");
+    let [mut accepted, mut refused] = [6 << 20, 9 << 20].map(|bytes: usize| {
+        let mut client = gateway.redis();
+        let command = redis::cmd("SET").arg("large").arg(vec![b'x'; bytes]).get_packed_command();
+        client.send_packed_command(&command).unwrap();
+        client
+    });
+    sleep(Duration::from_secs(1));
+
+    // Only now does the gateway's address lead to a node.
+    let _proxy = Proxy::start(addr, nodes.client_addr(1).parse().unwrap(), |_| {
+        Ok(Route::with_request_filter(|_, _| true))
+    })
+    .unwrap();
+    assert_eq!(accepted.recv_response(), Ok(Value::Okay));
+    let error = refused.recv_response().and_then(Value::extract_error).unwrap_err().to_string();
+    assert!(error.contains("the command exceeds 8388608 bytes"), "{error}");
+}
+
 /// Starts a cluster, and a gateway that accepts replies of up to 16 MiB.
 fn cluster_with_small_gateway(has_groups: bool) -> (Nodes, Gateway) {
     let nodes = Nodes::start();

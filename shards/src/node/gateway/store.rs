@@ -13,7 +13,7 @@ use oarlock_kvserver::resp::gateway::is_read_of_users;
 use oarlock_kvserver::resp::{CaughtUp, Destination, Done, FrontEnd, RespOptions, Store};
 use oarlock_kvserver::sharding::{BatchDone, BatchResult, Callers, ClientContext, GroupClient};
 use oarlock_kvserver::{
-    Answer, Batch, ExecuteError, KeyCounts, Level, Listeners, NodeStatus, Op, Settings,
+    Answer, Batch, ExecuteError, KeyCounts, Level, Listeners, NodeStatus, Op, Settings, SizeLimits,
 };
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
@@ -294,6 +294,16 @@ impl Store for GatewayStore {
 
     fn settings_changes(&self) -> u64 {
         self.poller.known.settings_version()
+    }
+
+    /// Before the first report, the cluster's limits are unknown, so no command is refused while it is parsed. A data
+    /// command then waits for the ACL, which arrives together with the limits.
+    fn size_limits(&self) -> SizeLimits {
+        if self.settings_changes() == 0 {
+            SizeLimits::CEILING
+        } else {
+            self.settings().size_limits()
+        }
     }
 
     fn is_working_long(&self) -> bool {

@@ -80,7 +80,7 @@ impl Pending {
     }
 
     /// Only an authenticated client may continue after a command that is too large.
-    fn too_large(reason: TooLarge, state: &ClientState) -> Self {
+    pub(super) fn too_large(reason: TooLarge, state: &ClientState) -> Self {
         let is_authenticated = state.is_authenticated();
         let error = match reason {
             _ if !is_authenticated => CommandError::new(reason.protocol_error().to_string()),
