@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use oarlock_processes::{Link, Proxy, Route, free_addr};
+use oarlock_processes::{Link, Proxy, Route, Signal, free_addr};
 use redis::{Commands as _, RedisResult, Value};
 
 use crate::support::commands::{execute, query, run_at};
@@ -124,6 +124,43 @@ fn a_blocking_pop_with_an_oversized_reply_gets_an_error_and_its_jobs_are_redeliv
             assert_eq!(job.len(), JOB_BYTES, "groups: {has_groups}");
         }
     }
+}
+
+#[virtual_time::test]
+fn a_message_above_the_reply_limit_disconnects_subscribers_only_if_one_needs_it() {
+    let (nodes, gateway) = cluster_with_small_gateway(false);
+    let mut publisher = nodes.redis(1);
+    let oversized = vec![b'x'; 17 << 20];
+    let subscribe = || {
+        let mut subscriber = gateway.redis();
+        execute(&mut subscriber, "SUBSCRIBE news");
+        subscriber
+    };
+    let receive = |subscriber: &mut redis::Connection| {
+        let message = subscriber.recv_response().map(redis::Msg::from_owned_value);
+        message.map(|it| it.unwrap().get_payload_bytes().len())
+    };
+    let mut subscriber = subscribe();
+
+    // The gateway fetches the first and the third message without a filter, and must not stumble over the second.
+    gateway.process.signal(Signal::STOP);
+    publisher.publish::<_, _, ()>("news", vec![b'x'; 512 << 10]).unwrap();
+    publisher.publish::<_, _, ()>("other", &oversized).unwrap();
+    publisher.publish::<_, _, ()>("news", vec![b'x'; 256 << 10]).unwrap();
+    gateway.process.signal(Signal::CONT);
+    assert_eq!(receive(&mut subscriber), Ok(512 << 10));
+    assert_eq!(receive(&mut subscriber), Ok(256 << 10));
+
+    publisher.publish::<_, _, ()>("news", &oversized).unwrap();
+    let error = receive(&mut subscriber).unwrap_err();
+    assert!(error.is_io_error() && !error.is_timeout(), "{error}");
+
+    let mut subscriber = subscribe();
+    execute(&mut publisher, "PUBLISH news afterwards");
+    assert_eq!(receive(&mut subscriber), Ok("afterwards".len()));
+    sleep(Duration::from_secs(1));
+    let logs: String = (1..=3).map(|id| nodes.log(id).text()).collect();
+    assert!(logs.contains("exceeds the 16777216 bytes that a gateway accepts"), "{logs}");
 }
 
 /// A link that delays each read by 100 ms needs more than 4 s for a message of this size.

@@ -175,6 +175,33 @@ impl FeedBatch {
         self.events.last().is_some_and(|events| events.messages.iter().any(|it| it.is_empty()))
     }
 
+    /// A batch without events that advances the reader's cursor to just before the first entry of this one, unless the
+    /// cursor is already there.
+    pub fn before_first_entry(&self) -> Option<Self> {
+        let through = self.events.first()?.index - 1;
+        let advance = Self { through, events: Vec::new(), is_cut_short: true, ..*self };
+        (through > self.after).then_some(advance)
+    }
+
+    /// A shorter batch, for a reader that has no memory for this one. Returns `None` if this one has no events.
+    ///
+    /// Only the last entry can be much larger than `BATCH_BYTES`, so that entry is left for the next poll. If it is
+    /// the only one, the result begins after it, like the batch of a feed that has discarded the entry. The reader then
+    /// skips the entry, and tells its listeners that they have missed events.
+    pub fn without_last_entry(&self) -> Option<Self> {
+        let (last, earlier) = self.events.split_last()?;
+        let Some(previous) = earlier.last() else {
+            return Some(Self { after: self.through, events: Vec::new(), ..*self });
+        };
+        Some(Self {
+            through: last.index - 1,
+            events: earlier.to_vec(),
+            is_cut_short: true,
+            settings_changes: previous.settings_changes,
+            ..*self
+        })
+    }
+
     /// Encodes the reply of a replica at feature level `level`.
     ///
     /// From level 3 on, the settings version and the changed keys follow the other fields. Below that level they are

@@ -11,6 +11,7 @@
 //! A long reply may take seconds on a slow link, and the filter may grow during every such transfer. Discarding it
 //! would waste the link. So if a node denies a poll because its reply is long, the poll is repeated without a filter,
 //! and that reply is valid however the filter grows. It may contain unneeded events, but no more than one batch of them.
+//! The node keeps that reply within the gateway's limit too (`replies::shorten_feed_batch`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -7,6 +7,7 @@ use oarlock_keyspace::Protocol;
 use oarlock_keyspace::commands::CommandError;
 use oarlock_keyspace::reply::Reply;
 use oarlock_kvserver::resp::{Forwarder, ReplyBudget};
+use oarlock_kvserver::sharding::FeedBatch;
 use oarlock_kvserver::{Answer, Answers, KvReply, OpError, Refused};
 use oarlock_rpc::codec;
 
@@ -86,6 +87,26 @@ impl ReplyLimit {
         };
         Some(vec![Answer::Bytes(codec::encode(&output).ok()?.into())].into())
     }
+}
+
+/// Shortens a change feed `batch` whose reply of `bytes` exceeds the `bytes_max` that the gateway accepts.
+///
+/// A long reply is unfiltered, so the gateway may not need its last entry. The gateway's next poll has a filter again,
+/// and passes over such an entry without harm. Only an entry that the gateway needs gets here as the first of a batch.
+pub(super) fn shorten_feed_batch(
+    batch: &FeedBatch,
+    bytes: usize,
+    bytes_max: usize,
+) -> Option<FeedBatch> {
+    if batch.events.len() == 1 {
+        log::warn!(
+            target: "CLNT",
+            "the messages of one log entry take {bytes} bytes, which exceeds the {bytes_max} bytes that a gateway \
+             accepts (a quarter of its memory), so it disconnects its subscribers; raise the gateway's --memory, or \
+             publish smaller messages"
+        );
+    }
+    batch.without_last_entry()
 }
 
 /// The size of a reply that contains only `answer`.

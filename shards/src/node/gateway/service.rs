@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use oarlock_kvserver::resp::gateway::{GatewayLink, GatewayUser};
 use oarlock_kvserver::resp::{Forwarder, NotAllowed, Store};
-use oarlock_kvserver::sharding::{GroupClient, ServiceRequest};
+use oarlock_kvserver::sharding::{FeedBatch, GroupClient, ServiceRequest};
 use oarlock_kvserver::{Answer, KvReply, Level};
 use oarlock_rpc::tcp::GatewayDetails;
 use oarlock_rpc::{Denial, ReplySlot, Service, URGENT_BYTES_MAX, UnknownMethod, codec};
@@ -13,7 +13,7 @@ use super::messages::{
     ANNOUNCE, BEAT, Beat, COMMAND, CallKind, ClusterKey, FEED_POLL, FENCED, FeedPoll, GROUP_CALL,
     GroupReport, LONG_FEED_POLL, Report, VERSION, split_trailer,
 };
-use super::replies::ReplyLimit;
+use super::replies::{ReplyLimit, shorten_feed_batch};
 use super::requests::{self, Admitted};
 use crate::config::GroupId;
 use crate::node::local_groups::LocalGroups;
@@ -193,12 +193,23 @@ impl GatewayService {
         let Ok(FeedPoll { group, interest, question }) = codec::decode(args) else { return };
         let Some(client) = self.node.groups.clients.present_or_departed(group) else { return };
         let must_be_short = method == FEED_POLL.name && self.reply_bytes_max.is_some();
+        let bytes_max = self.reply_bytes_max.unwrap_or(usize::MAX);
         client.read_feed(&question, (self.reader, interest), move |batch, selection| {
-            match user.select(batch, selection).and_then(|it| it.encode(LEVEL_MIN).ok()) {
-                Some(encoded) if must_be_short && encoded.len() > URGENT_BYTES_MAX => {
-                    reply.deny(Denial::new("the reply is too long for the urgent lane"));
+            let encode = |batch: &FeedBatch| user.select(batch, selection)?.encode(LEVEL_MIN).ok();
+            let Some(encoded) = encode(batch) else { return };
+            if must_be_short && encoded.len() > URGENT_BYTES_MAX {
+                // After a denial, the gateway repeats the poll without a filter. Its cursor must first pass the entries
+                // that the filter has skipped, because one of those may be too large for it.
+                match batch.before_first_entry() {
+                    Some(advance) => reply.complete(encode(&advance)),
+                    None => reply.deny(Denial::new("the reply is too long for the urgent lane")),
                 }
-                encoded => reply.complete(encoded),
+            } else if encoded.len() > bytes_max {
+                reply.complete(
+                    shorten_feed_batch(batch, encoded.len(), bytes_max).and_then(|it| encode(&it)),
+                );
+            } else {
+                reply.reply(encoded);
             }
         });
     }
