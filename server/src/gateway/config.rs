@@ -43,6 +43,9 @@ pub struct GatewayConfig {
     pub http_addr: Option<String>,
     /// How long a command waits for a leader, before its client gets an error. Default: 2 s.
     pub wait: Duration,
+    /// Whether `MSET` may have keys in several hash slots of a cluster with several groups. Such an `MSET` is not
+    /// atomic. Default: false.
+    pub split_mset: bool,
 }
 
 impl GatewayConfig {
@@ -72,6 +75,7 @@ impl GatewayConfig {
             name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
             http_addr: None,
             wait: Self::WAIT_DEFAULT,
+            split_mset: false,
         }
     }
 

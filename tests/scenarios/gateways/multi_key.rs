@@ -1,4 +1,4 @@
-//! A gateway splits multi-key reads and deletes whose keys are in several hash slots.
+//! A gateway splits multi-key commands whose keys are in several hash slots.
 
 use std::sync::{Arc, Mutex};
 use std::thread::sleep;
@@ -48,6 +48,30 @@ fn reads_and_deletes_across_slots_reply_like_a_standalone_server() {
     for refused in [at_node, mset, query::<()>(&mut redis, "EXEC")] {
         assert_eq!(refused.unwrap_err().code(), Some("CROSSSLOT"));
     }
+}
+
+#[virtual_time::test]
+fn split_mset_lets_mset_span_slots_but_no_transaction_or_script() {
+    let (nodes, _) = cluster_of(3);
+    let gateway = Gateway::to(&nodes, "--split-mset");
+    let mut redis = gateway.redis();
+    execute(&mut redis, "DBSIZE");
+
+    assert_eq!(query(&mut redis, "MSET a 1 b 2 c 3 {a}2 4 a 5"), Ok(Value::Okay));
+    assert!(query::<()>(&mut redis, "MSET a 6 b 7 c").is_err());
+
+    let msetnx = query::<()>(&mut redis, "MSETNX d 1 e 2");
+    let script = query::<()>(&mut redis, "EVAL return(1) 2 a b");
+    execute(&mut redis, "MULTI");
+    execute(&mut redis, "MSET a 8 b 9");
+    for refused in [msetnx, script, query::<()>(&mut redis, "EXEC")] {
+        let error = refused.unwrap_err();
+        assert!(
+            error.code() == Some("CROSSSLOT") && error.to_string().contains("{tag}"),
+            "{error}"
+        );
+    }
+    assert_eq!(query(&mut redis, "MGET a b c {a}2"), Ok(vec![5_u64, 2, 3, 4]));
 }
 
 #[virtual_time::test]

@@ -45,6 +45,8 @@ pub struct GatewayOptions {
     pub access: NodeAccess,
     /// How long a command waits for a leader.
     pub request_timeout: Duration,
+    /// Whether an `MSET` with keys in several slots is split, instead of being refused.
+    pub splits_mset: bool,
 }
 
 /// The state of a gateway's connections to its cluster.
@@ -80,7 +82,7 @@ struct GatewayStore {
 impl RunningGateway {
     /// Starts the threads, and begins connecting to the nodes.
     pub fn start(options: GatewayOptions, front: RespOptions) -> io::Result<Self> {
-        let GatewayOptions { name, join, access, request_timeout } = options;
+        let GatewayOptions { name, join, access, request_timeout, splits_mset } = options;
         let logins = ClientLogins::new(
             front.password.as_ref().map(String::as_bytes).map(PasswordHash::of),
             access.credentials.as_ref().map(Credentials::password).map(PasswordHash::of),
@@ -118,14 +120,12 @@ impl RunningGateway {
         let store = GatewayStore { router: router.clone(), poller: Arc::clone(&poller) };
         let coordinator = Arc::clone(&poller.coordinator);
         let front =
-            FrontEnd::for_gateway(
-                Arc::new(store),
-                front,
-                move |command, done| match codec::encode(&command) {
+            FrontEnd::for_gateway(Arc::new(store), front, splits_mset, move |command, done| {
+                match codec::encode(&command) {
                     Ok(args) => coordinator.call(COMMAND, args, done),
                     Err(_) => done(Err(ExecuteError::TooLarge)),
-                },
-            );
+                }
+            });
         poller.front.get_or_init(|| Arc::downgrade(&front));
 
         // From here on, an early return drops the gateway, which stops what has started.

@@ -60,8 +60,12 @@ impl Wire for ForwardedCommand {
 /// Receives the encoded reply to a [`ForwardedCommand`], and must not block.
 type OnForwardedReply = Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>;
 
-/// The role of a gateway's front end. `F` forwards a command to the coordinator.
-struct GatewayRole<F>(F);
+/// The role of a gateway's front end.
+struct GatewayRole<F> {
+    send_to_coordinator: F,
+    /// Whether the operator has given up the atomicity of `MSET`, so that its keys may be in several slots.
+    splits_mset: bool,
+}
 
 impl FrontEnd {
     /// The front end of a gateway. `send_to_coordinator` must not block.
@@ -69,9 +73,10 @@ impl FrontEnd {
     pub fn for_gateway(
         store: Arc<dyn Store>,
         options: RespOptions,
+        splits_mset: bool,
         send_to_coordinator: impl Fn(ForwardedCommand, OnForwardedReply) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let role = Box::new(GatewayRole(send_to_coordinator));
+        let role = Box::new(GatewayRole { send_to_coordinator, splits_mset });
         Self::with_role(store, options, role, Subscriptions::counted_by_nodes())
     }
 }
@@ -112,11 +117,18 @@ impl<F: Fn(ForwardedCommand, OnForwardedReply) + Send + Sync> Role for GatewayRo
             _ = sender.send(Piece::Last(reply));
             client.wake();
         };
-        self.0(ForwardedCommand { words: arguments.to_vec(), protocol }, Box::new(on_reply));
+        (self.send_to_coordinator)(
+            ForwardedCommand { words: arguments.to_vec(), protocol },
+            Box::new(on_reply),
+        );
         Some(receiver)
     }
 
-    /// Splits a multi-key read or delete that the router would refuse with `CROSSSLOT`. A cluster client does that
+    fn may_split(&self, name: &str) -> bool {
+        is_splittable(name) && (self.splits_mset || name != "mset")
+    }
+
+    /// Splits a multi-key command that the router would refuse with `CROSSSLOT`. A cluster client does that
     /// itself, but the clients of a gateway take it for a standalone server.
     fn split(
         &self,
@@ -127,7 +139,7 @@ impl<F: Fn(ForwardedCommand, OnForwardedReply) + Send + Sync> Role for GatewayRo
     ) -> Option<(SplitCommand, Vec<Op>)> {
         let spans_slots =
             || store.destination_of(slice::from_ref(op)) == Destination::SeveralGroups;
-        if is_splittable(name) && spans_slots() {
+        if self.may_split(name) && spans_slots() {
             SplitCommand::new(name, op, memory.bytes_max())
         } else {
             None

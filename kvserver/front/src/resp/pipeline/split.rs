@@ -1,4 +1,4 @@
-//! Splits a multi-key read or delete into one *part* for each hash slot, and merges the parts' replies.
+//! Splits a multi-key read, delete or `MSET` into one *part* for each hash slot, and merges the parts' replies.
 //!
 //! The parts join the client's pipeline as ordinary commands. The router therefore sends them in parallel, with one
 //! request to each group, and the nodes need not know that they belong together.
@@ -13,13 +13,14 @@ use oarlock_keyspace::commands::CommandError;
 use oarlock_keyspace::reply::Writer;
 use oarlock_keyspace::{Answer, Bytes, Op, OpError, Protocol, SizeLimits, key_slot};
 
-/// The commands that can be split, and how their replies are merged. All their arguments are keys.
-const SPLITTABLE: [(&str, Merge); 5] = [
+/// The commands that can be split, and how their replies are merged.
+const SPLITTABLE: [(&str, Merge); 6] = [
     ("mget", Merge::Values),
     ("exists", Merge::Sum),
     ("touch", Merge::Sum),
     ("del", Merge::Sum),
     ("unlink", Merge::Sum),
+    ("mset", Merge::Status),
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +29,8 @@ enum Merge {
     Values,
     /// Each reply is a number.
     Sum,
+    /// Each reply is `OK`.
+    Status,
 }
 
 /// A command that was split, and the replies that its parts have got so far.
@@ -67,17 +70,22 @@ impl SplitCommand {
     ) -> Option<(Self, Vec<Op>)> {
         let merge = merge_of(name)?;
         let &Op::Command { db: 0, protocol, writes, ref words } = op else { return None };
-        let (command, keys) = words.split_first().filter(|(_, keys)| !keys.is_empty())?;
+        let (command, arguments) = words.split_first()?;
+        // Each key of `MSET` is followed by its value. In the other commands, all arguments are keys.
+        let words_per_key = if name == "mset" { 2 } else { 1 };
+        if arguments.is_empty() || !arguments.len().is_multiple_of(words_per_key) {
+            return None;
+        }
 
         let mut parts: Vec<Vec<Bytes>> = Vec::new();
         let mut part_of_slot = BTreeMap::new();
-        let mut part_of_key = Vec::with_capacity(keys.len());
-        for key in keys {
-            let part = *part_of_slot.entry(key_slot(key)).or_insert_with(|| {
+        let mut part_of_key = Vec::with_capacity(arguments.len() / words_per_key);
+        for words in arguments.chunks(words_per_key) {
+            let part = *part_of_slot.entry(key_slot(&words[0])).or_insert_with(|| {
                 parts.push(vec![command.clone()]);
                 parts.len() - 1
             });
-            parts[part].push(key.clone());
+            parts[part].extend_from_slice(words);
             part_of_key.push(part);
         }
 
@@ -122,19 +130,20 @@ impl SplitCommand {
             let merged = match self.merge {
                 Merge::Values => self.merged_values(),
                 Merge::Sum => self.sum(),
+                Merge::Status => self.replies.first().cloned(),
             };
             merged.unwrap_or_else(|| b"-ERR a group has sent a malformed reply\r\n".into())
         })
     }
 
     /// The error of the first part that has failed. Most errors tell the client that nothing was executed, so the
-    /// reply is `UNKNOWNRESULT` instead if another part may have deleted keys.
+    /// reply is `UNKNOWNRESULT` instead if another part may have changed keys.
     fn error_reply(&self) -> Option<Bytes> {
         let error = self.replies.iter().find(|it| it.starts_with(b"-"))?;
         if !self.may_have_written() || is_unknown_result(error) {
             return Some(error.clone());
         }
-        let prefix = b"-UNKNOWNRESULT some of the keys may have been deleted, but the command has failed for others: ";
+        let prefix = b"-UNKNOWNRESULT some of the keys may have been changed, but the command has failed for others: ";
         Some([&prefix[..], &error[1..]].concat().into())
     }
 
@@ -183,7 +192,7 @@ impl SplitCommands {
         self.0.front().map_or(0, |it| it.gathered_bytes)
     }
 
-    /// Whether a command without a reply may already have deleted keys.
+    /// Whether a command without a reply may already have changed keys.
     pub(super) fn may_have_written(&self) -> bool {
         self.0.front().is_some_and(SplitCommand::may_have_written)
     }
@@ -231,7 +240,8 @@ mod tests {
     fn merge(line: &str, replies: &[&str], limits: &SizeLimits) -> String {
         let words = line.split(' ').map(Bytes::from).collect();
         let name = line.split(' ').next().unwrap();
-        let op = Op::Command { db: 0, protocol: Protocol::Resp3, writes: name == "del", words };
+        let writes = matches!(name, "del" | "mset");
+        let op = Op::Command { db: 0, protocol: Protocol::Resp3, writes, words };
         let (mut command, parts) = SplitCommand::new(name, &op, MEMORY_BYTES).unwrap();
         assert_eq!(parts.len(), replies.len());
 
@@ -270,12 +280,13 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_that_has_failed_in_part_never_claims_that_nothing_was_executed() {
+    fn a_write_that_has_failed_in_part_never_claims_that_nothing_was_executed() {
         let (down, unknown) = ("-CLUSTERDOWN no leader\r\n", "-UNKNOWNRESULT no reply\r\n");
         for (line, replies, code) in [
             ("del a b", [down, down], "-CLUSTERDOWN "),
             ("del a b", [":1\r\n", down], "-UNKNOWNRESULT "),
             ("del a b", [down, unknown], "-UNKNOWNRESULT "),
+            ("mset a 1 b 2", ["+OK\r\n", down], "-UNKNOWNRESULT "),
             ("exists a b", [":1\r\n", down], "-CLUSTERDOWN "),
         ] {
             let reply = merge(line, &replies, &SizeLimits::FLOOR);

@@ -38,6 +38,11 @@ pub(in crate::resp) trait Role: Send + Sync {
         None
     }
 
+    /// Whether this role splits the command with this name if its keys are in several slots.
+    fn may_split(&self, _name: &str) -> bool {
+        false
+    }
+
     /// Splits the command with this name, if it must be executed as several operations. A command in a transaction is
     /// never split.
     fn split(
