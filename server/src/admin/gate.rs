@@ -17,6 +17,7 @@ use crate::admin::messages::{
     CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, ChangeRequest, GROUP, LEVELS,
 };
 use crate::admin::reach::{REACH, ReachReply, Unreachable};
+use crate::admin::usage::CLUSTER_USAGE;
 use crate::admin::verify::VERIFY;
 use crate::admin::writes::{CLOSE_CONNECTIONS, CLUSTER_WRITES, WriteCounter};
 use crate::backup;
@@ -37,11 +38,12 @@ const OPEN_CALLS: [Method; 9] = [
     KV_STATUS,
 ];
 
-const ADMIN_CALLS: [(Method, AdminRight); 11] = [
+const ADMIN_CALLS: [(Method, AdminRight); 12] = [
     (CHANGE, AdminRight::Member),
     (ADMIT, AdminRight::Member),
     (REACH, AdminRight::Member),
     (GROUPS_CALL, AdminRight::Group),
+    (CLUSTER_USAGE, AdminRight::Group),
     (backup::BEGIN, AdminRight::Backup),
     (backup::BEGIN_GROUP, AdminRight::Backup),
     (backup::BEGIN_PART, AdminRight::Backup),

@@ -15,6 +15,7 @@
 //! | `admission`, `reach` | the leader's checks of a new member, and of one that has moved |
 //! | `verify` | the call that compares the replicas of a group |
 //! | `writes` | the number of writes that each node's clients have made |
+//! | `usage` | whether clients send commands that several groups would refuse |
 //! | `join` | the requests that a new node sends before it joins |
 
 pub mod admission;
@@ -25,5 +26,6 @@ pub mod messages;
 pub mod reach;
 pub mod retry;
 pub(crate) mod service;
+pub mod usage;
 pub mod verify;
 pub mod writes;

@@ -48,6 +48,7 @@ use self::monitoring::Monitoring;
 use self::saver::NodeSaver;
 use crate::admin::reach::Prober;
 use crate::admin::service::NodeService;
+use crate::admin::usage::UsageService;
 use crate::admin::writes::WriteCounter;
 use crate::backup::schedule::{self, Schedule};
 use crate::capacity::Meter;
@@ -138,12 +139,17 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     let sentinel_addr = config.sentinel_addr.as_deref().and_then(address_or_port);
     let naming = MasterNaming::new(site.id, Arc::clone(&front), sentinel_addr);
     let raft = groups.first().replicated().raft().clone();
+    let usage =
+        UsageService { front: Arc::clone(&front), store: groups.store(), raft: raft.clone() };
+    let usage = Arc::new(usage);
     let writes = Arc::new(WriteCounter::new(Arc::clone(&front), raft));
 
     let to_clients = groups.to_clients().with("Node", Arc::clone(&node) as _);
     let to_clients = to_clients.with("Writes", Arc::clone(&writes) as _);
+    let to_clients = to_clients.with("Usage", Arc::clone(&usage) as _);
     let to_peers = groups.to_peers().with("Node", Arc::clone(&node) as _);
     let to_peers = to_peers.with("Writes", Arc::clone(&writes) as _);
+    let to_peers = to_peers.with("Usage", usage as _);
     let to_peers = to_peers.with("Clients", Arc::clone(&exchange) as _);
     let to_peers = to_peers.with("Master", Arc::clone(&naming) as _);
     let to_peers = to_peers.with("Tls", Arc::clone(&reporter) as _);

@@ -9,8 +9,9 @@ use oarlock_cli::exit::{NoAnswer, UnknownResult};
 use oarlock_cli::output::remark;
 use oarlock_rpc::Denial;
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_server::admin::messages::{ask, ask_overview, likely_cause};
+use oarlock_server::admin::messages::{Ask, ask, ask_overview, likely_cause};
 use oarlock_server::admin::retry::Retry;
+use oarlock_server::admin::usage::{CLUSTER_USAGE, Usage};
 use oarlock_shards::Error;
 use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply, Report};
 
@@ -47,6 +48,11 @@ impl<'a> GroupsClient<'a> {
     pub(super) fn state(&self) -> anyhow::Result<State> {
         let report = self.call(&GroupsCall(None))?;
         Ok(self.complete(report))
+    }
+
+    /// How clients use the cluster. `None` if the node does not say, as one of release 0.4.0 cannot.
+    pub(super) fn usage(&self) -> Option<Usage> {
+        ask(&self.end, CLUSTER_USAGE, &Ask, Instant::now() + CALL_TIMEOUT).ok().flatten()
     }
 
     fn complete(&self, report: Report) -> State {

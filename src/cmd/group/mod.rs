@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode, Connector};
 use oarlock_cli::output::{remark, write};
+use oarlock_server::admin::usage::Usage;
 use oarlock_shards::node::{GroupChange, REPLICAS_MAX};
 use oarlock_shards::{GroupId, SLOTS, Slots};
 
@@ -153,8 +154,33 @@ fn make(
         if goal != Goal::SlotsAtRest {
             remark("Before that, run `oarlock group replicas all`.");
         }
+        if let Some(usage) = client.usage() {
+            warn_of_usage(&usage);
+        }
     }
     client.finish(&before, begun, goal)
+}
+
+/// Prints the evidence that the new rules will break this cluster's own clients, if there is any.
+fn warn_of_usage(usage: &Usage) {
+    if !usage.cross_slot_commands.is_empty() {
+        let describe = |name: &String| match name.as_str() {
+            "exec" => "transactions".to_owned(),
+            other => other.to_uppercase(),
+        };
+        let commands: Vec<_> = usage.cross_slot_commands.iter().map(describe).collect();
+        remark(format_args!(
+            "warning: in the last hour, clients have sent these with keys in several slots: {}. They now \
+             fail with CROSSSLOT. Give their keys the same {{tag}}, or go back to one group.",
+            commands.join(", ")
+        ));
+    }
+    if !usage.is_cluster_enabled {
+        remark(
+            "warning: `cluster-enabled` is `no`, as after an import from a standalone server. Clients that were \
+             written for such a server do not keep the keys of a command in one slot.",
+        );
+    }
 }
 
 fn warning_of_few_replicas(goal: Goal) -> Option<String> {

@@ -9,7 +9,7 @@ use redis::{Commands as _, Value};
 
 use crate::support::commands::{execute, query, run_at};
 use crate::support::gateway::{Gateway, addrs_of};
-use crate::support::processes::Nodes;
+use crate::support::processes::{Nodes, run};
 
 /// Three nodes with this many groups, and a gateway.
 fn cluster_of(groups: usize) -> (Nodes, Gateway) {
@@ -146,4 +146,39 @@ fn an_mget_of_100_keys_sends_one_request_to_each_of_four_groups() {
 
     let sent = streams.lock().unwrap().concat();
     assert_eq!(sent.split("Gateway.Call").filter(|call| call.contains("MGET")).count(), 4);
+}
+
+/// Runs `group add` at node 1, and returns its warnings.
+fn warnings_of_group_add(nodes: &Nodes) -> String {
+    // This leaves a gateway time to report to a node.
+    sleep(Duration::from_secs(2));
+    let output = run(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[virtual_time::test]
+fn group_add_lists_the_cross_slot_commands_of_other_nodes_and_gateways() {
+    let (nodes, gateway) = cluster_of(1);
+    let [mut at_node, mut at_gateway] = [nodes.redis(2), gateway.redis()];
+    for line in ["EXISTS a b", "MULTI", "SET a 1", "SET b 2", "EXEC", "DEL {a}1 {a}2"] {
+        execute(&mut at_node, line);
+    }
+    for line in ["EVAL return(1) 2 a b", "MSET a 1 b 2", "MGET a b"] {
+        execute(&mut at_gateway, line);
+    }
+
+    let warnings = warnings_of_group_add(&nodes);
+    assert!(warnings.contains("slots: EVAL, transactions, EXISTS, MSET. "), "{warnings}");
+    assert!(!warnings.contains("cluster-enabled"), "{warnings}");
+}
+
+#[virtual_time::test]
+fn group_add_warns_if_the_cluster_appears_as_a_standalone_server() {
+    let nodes = Nodes::start();
+    execute(&mut nodes.redis(1), "CONFIG SET cluster-enabled no");
+
+    let warnings = warnings_of_group_add(&nodes);
+    assert!(warnings.contains("`cluster-enabled` is `no`"), "{warnings}");
+    assert!(!warnings.contains("in the last hour"), "{warnings}");
 }

@@ -23,6 +23,7 @@
 //! | `naming` | the calls by which they name one master to Sentinel clients |
 //! | `pipeline` | turns one client's pipelined commands into one request to the store |
 //! | `commands` | the command table, transactions, and the commands about connection and node |
+//! | `cross_slot` | records the commands that several groups would refuse |
 //! | `rejection` | rejects the rest of a pipeline after an error that clients retry |
 //! | `processor` | one client's commands and replies, without a socket and without blocking |
 //! | `blocking` | a blocking connection, for programs that bring their own sockets |
@@ -39,6 +40,7 @@ mod batch;
 mod blocking;
 mod commands;
 mod connection;
+mod cross_slot;
 mod event_loop;
 mod event_queue;
 mod exchange;

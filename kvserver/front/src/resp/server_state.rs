@@ -167,6 +167,8 @@ pub struct FrontEnd {
     pub(super) monitor_buffers: Arc<MonitorBuffers>,
     pub(super) saving: Saving,
     pub(super) stats: Stats,
+    /// When each command was last sent with keys in several hash slots.
+    pub(super) cross_slot_commands: Mutex<BTreeMap<&'static str, Instant>>,
     pub(super) memory: Arc<MemoryAccount>,
     reply_budget: Arc<ReplyBudget>,
     pub(super) started: Instant,
@@ -225,6 +227,7 @@ impl FrontEnd {
             is_replaced: AtomicBool::new(false),
             saving: Saving::default(),
             stats: Stats::default(),
+            cross_slot_commands: Mutex::default(),
             started: Instant::now(),
             master: NamedMaster::default(),
             tls_addrs: TlsAddrs::default(),

@@ -44,6 +44,18 @@ pub(super) const ANNOUNCE: Method = Method::urgent("Gateway.Announce");
 /// Executes a cluster-wide command at the gateway's coordinator.
 pub(super) const COMMAND: Method = Method::urgent("Gateway.Command");
 
+/// Tells the coordinator of [`CrossSlotCommands`]. The reply is empty. The call is not retried, and nodes of release
+/// 0.4.0 do not know it.
+pub(super) const CROSS_SLOT: Method = Method::urgent("Gateway.CrossSlot");
+
+/// The names of the commands that a gateway's clients have sent with keys in several slots, since its previous call.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct CrossSlotCommands(pub(super) Vec<String>);
+
+impl Wire for CrossSlotCommands {
+    const MAX_BYTES: usize = 16 << 10;
+}
+
 /// The heartbeat that a gateway sends to every node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Beat {

@@ -18,7 +18,7 @@
 //!
 //! | file | where it runs | job |
 //! |---|---|---|
-//! | `messages` | | the six calls, which are a released protocol |
+//! | `messages` | | the calls, which are a released protocol |
 //! | `service`, `requests`, `replies` | at a node | answer them, check each request, and limit its reply |
 //! | `nodes`, `contact` | at the gateway | find the nodes, and know which of them serve |
 //! | `ends` | at the gateway | carry the calls of a group's client to a node |

@@ -17,12 +17,12 @@ use oarlock_kvserver::resp::{CaughtUp, FrontEnd};
 use oarlock_kvserver::sharding::{FEED_AGE_MAX, LeaderHint};
 use oarlock_kvserver::{ExecuteError, KeyCounts, NodeRole, NodeStatus, Settings};
 use oarlock_raft::{PeerId, Term};
-use oarlock_rpc::codec;
+use oarlock_rpc::{Completion, End as _, codec};
 use parking_lot::Mutex;
 
 use super::coordinator::CoordinatorCalls;
 use super::ends::GroupEnds;
-use super::messages::{self, ANNOUNCE, Beat, FENCED, Report};
+use super::messages::{self, ANNOUNCE, Beat, CROSS_SLOT, CrossSlotCommands, FENCED, Report};
 use super::nodes::{Nodes, Outage, Round};
 use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::ClusterController;
@@ -349,6 +349,17 @@ impl NodePoller {
         }
     }
 
+    /// Passes on to one node which commands would fail with several groups. `oarlock group add` asks all nodes.
+    fn report_cross_slot_commands(&self) {
+        let Some((front, node)) = self.front().zip(self.nodes.coordinator()) else { return };
+        let names = front.take_cross_slot_commands();
+        if !names.is_empty()
+            && let Ok(args) = codec::encode(&CrossSlotCommands(names))
+        {
+            node.start(CROSS_SLOT, args, Completion::new(drop));
+        }
+    }
+
     fn kill_clients(&self, why: &str) {
         let Some(front) = self.front() else { return };
         let kills = Arc::clone(&self.pending_work.kills);
@@ -402,6 +413,9 @@ impl Section for NodePoller {
             self.clients.context().listeners().renew_interest();
         }
         self.ends.renew_questions();
+        if beat.is_every(REST_INTERVAL) {
+            self.report_cross_slot_commands();
+        }
         if is_regular && self.coordinator.has_failed_calls() {
             // A call may have failed because the coordinator node lacks this gateway's subscriber counts. A gateway
             // without subscribers does not send its counts periodically, so send them now, before the retry.

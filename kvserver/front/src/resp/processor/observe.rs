@@ -15,6 +15,7 @@ use super::monitor::MonitorFeed;
 use crate::resp::commands::context::{ClientState, Command, Queued};
 use crate::resp::commands::table::COMMANDS;
 use crate::resp::commands::transactions::SentTransaction;
+use crate::resp::cross_slot;
 use crate::resp::pipeline::error_code_of;
 use crate::resp::server_state::FrontEnd;
 
@@ -41,6 +42,7 @@ impl Observer {
         arguments: &[Bytes],
     ) {
         self.note_last_command(command);
+        cross_slot::observe(front, state, command, arguments);
         self.monitor_feed.on_command(front, state, command, arguments);
     }
 
