@@ -63,7 +63,7 @@
 //!
 //! | reason | the earlier command | after an orderly close, the write |
 //! |---|---|---|
-//! | `Users` | gives a password (`AUTH`, `HELLO`), shows users, or is `MONITOR` or `SYNC`. These read the ACL from the leader even if the local copy seems current | continues |
+//! | `Users` | gives a password (`AUTH`, `HELLO`), shows users, or is `MONITOR` or `SYNC`. These read the ACL from the leader even if the local copy seems current. For a correct password, a gateway does so only while the user has several | continues |
 //! | `Fence` | is a tracked read (250 ms at most), `CLIENT TRACKING`, or a tracking client's `PING` or `INFO` (1 s at most) | continues |
 //! | `CatchUp` | is a subscription or a subscriber's `PING`, and waits for this process's change feed | is dropped if the current attempt fails or takes more than 2.5 s, and otherwise continues |
 //! | `ClusterQuery` | is about all clients, such as `CLIENT LIST` | continues |
