@@ -1,14 +1,14 @@
 //! The password of a gateway's user can be rotated without a restart.
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::application::Application;
 use super::as_app;
 use crate::health::watched::{get, wait_until_ready};
 use crate::support::commands::{execute, query};
 use crate::support::gateway::{Gateway, addrs_of};
-use crate::support::processes::{Nodes, wait_for};
+use crate::support::processes::{Nodes, info_number, wait_for};
 
 const RULES: &str = "~* &* +@all -@admin";
 
@@ -113,10 +113,10 @@ fn can_log_in(gateway: &Gateway, password: &str) -> bool {
 }
 
 #[virtual_time::test]
-fn auth_accepts_the_current_and_the_previous_password_unless_clients_have_their_own() {
+fn auth_accepts_the_users_passwords_unless_clients_have_their_own() {
     let nodes = Nodes::start();
     let mut admin = nodes.redis(nodes.leader());
-    let flags = as_app(&nodes, &mut admin, &format!(">second >third {RULES}"));
+    let flags = as_app(&nodes, &mut admin, &format!(">second {RULES}"));
     let file = nodes.path().join("client.password");
     std::fs::write(&file, "client\n").unwrap();
     let open = Gateway::to(&nodes, &flags);
@@ -130,19 +130,81 @@ fn auth_accepts_the_current_and_the_previous_password_unless_clients_have_their_
 
     let mut early = open.redis();
     execute(&mut early, "AUTH app app-password");
-    assert_eq!(accepted_by(&open), ["app-password"]);
+    assert_eq!(accepted_by(&open), ["app-password", "second"]);
+    let mut with_second = open.redis();
+    execute(&mut with_second, "AUTH app second");
 
-    for (password, accepted) in
-        [("second", ["app-password", "second"]), ("third", ["second", "third"])]
-    {
-        write_password(&nodes, password);
-        sleep(RELOAD_TIME);
-        assert_eq!(accepted_by(&open), accepted);
-        assert_eq!(accepted_by(&guarded), ["client"]);
+    // Each change takes effect at once, without a wait for the gateway's next heartbeat.
+    execute(&mut admin, "ACL SETUSER app >third");
+    assert!(can_log_in(&open, "third"));
+    execute(&mut admin, "ACL SETUSER app <second");
+    assert!(!can_log_in(&open, "second"));
+    assert_eq!(accepted_by(&guarded), ["client"]);
+
+    write_password(&nodes, "third");
+    sleep(RELOAD_TIME);
+    assert_eq!(accepted_by(&open), ["app-password", "third"]);
+
+    execute(&mut admin, "ACL SETUSER app <app-password");
+    assert_eq!(accepted_by(&open), ["third"]);
+    assert_eq!(accepted_by(&guarded), ["client"]);
+    assert_eq!(query(&mut early, "INCR count"), Ok(1));
+    assert_eq!(query(&mut with_second, "INCR count"), Ok(2));
+}
+
+#[virtual_time::test]
+fn each_login_of_a_pipeline_is_checked_in_order_and_a_node_counts_the_failure() {
+    let nodes = Nodes::start();
+    let mut admin = nodes.redis(nodes.leader());
+    let gateway = Gateway::to(&nodes, &as_app(&nodes, &mut admin, &format!(">second {RULES}")));
+    let mut redis = gateway.redis();
+
+    let mut pipeline = redis::pipe();
+    pipeline.cmd("INCR").arg("count");
+    pipeline.cmd("HELLO").arg(&["2", "AUTH", "app", "second"]).ignore();
+    pipeline.cmd("INCR").arg("count");
+    assert_eq!(pipeline.query(&mut redis), Ok(vec![1_u64, 2]));
+
+    // The result of the first check must not serve the second login.
+    let mut pipeline = redis::pipe();
+    pipeline.cmd("AUTH").arg(&["app", "second"]).cmd("AUTH").arg(&["app", "wrong"]);
+    let error = pipeline.query::<()>(&mut redis).unwrap_err();
+    assert!(format!("{error:?}").contains("WRONGPASS"), "{error:?}");
+
+    let failures_at = |id| info_number(&mut nodes.redis(id), "acl_access_denied_auth").unwrap();
+    assert_eq!((1..=3).map(failures_at).sum::<u64>(), 1);
+}
+
+#[virtual_time::test]
+fn the_gateways_own_password_is_accepted_without_asking_a_node() {
+    let nodes = Nodes::start();
+    let mut admin = nodes.redis(nodes.leader());
+    let gateway = Gateway::to(&nodes, &as_app(&nodes, &mut admin, RULES));
+    wait_until_ready(gateway.http_port);
+
+    // A node would refuse this password.
+    write_password(&nodes, "not-added-yet");
+    sleep(RELOAD_TIME);
+    assert!(can_log_in(&gateway, "not-added-yet"));
+}
+
+#[virtual_time::test]
+fn during_an_outage_auth_accepts_the_gateways_current_and_previous_password_at_once() {
+    let mut nodes = Nodes::start();
+    let mut admin = nodes.redis(nodes.leader());
+    let flags = as_app(&nodes, &mut admin, &format!(">second >third {RULES}"));
+    // An unknown password first waits for a read of the ACL, so the gateway needs the short default of `--wait`.
+    let gateway = Gateway::start(&addrs_of(&nodes), &flags);
+    wait_until_ready(gateway.http_port);
+    execute(&mut gateway.redis(), "INCR count");
+    write_password(&nodes, "second");
+    sleep(RELOAD_TIME);
+    for id in 1..=3 {
+        nodes.terminate(id);
     }
 
-    execute(&mut admin, "ACL SETUSER app <app-password <second");
-    sleep(RELOAD_TIME);
-    assert_eq!(accepted_by(&open), ["second", "third"]);
-    assert_eq!(query(&mut early, "INCR count"), Ok(1));
+    let began = Instant::now();
+    assert!(can_log_in(&gateway, "second") && can_log_in(&gateway, "app-password"));
+    assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+    assert!(!can_log_in(&gateway, "third"));
 }

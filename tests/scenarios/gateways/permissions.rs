@@ -100,6 +100,17 @@ fn cluster_with(rules: &str) -> (Nodes, redis::Connection, String) {
 }
 
 #[virtual_time::test]
+fn the_settings_for_a_gateway_contain_no_hash_of_its_own_user() {
+    let hash = b"HASH-OF-THE-NEW-PASSWORD-OF-APP!";
+    let digits = hash.map(|byte| format!("{byte:02x}")).concat();
+    let (nodes, _admin, _) = cluster_with(&format!("#{digits} ~own* +@all -@dangerous"));
+
+    let report = Impostor::at(&nodes, nodes.leader()).beat();
+    assert!(has(&report, "own*"), "the report has no settings");
+    assert!(!has(&report, hash) && !has(&report, digits));
+}
+
+#[virtual_time::test]
 fn a_program_with_the_credential_gets_no_key_channel_or_hash_of_others() {
     let (nodes, mut admin, _) =
         cluster_with("~own* &own +@all -@dangerous (+publish &secret-channel)");

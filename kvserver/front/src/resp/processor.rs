@@ -191,6 +191,7 @@ impl CommandProcessor {
         if self.pending.is_none() {
             // These were kept for the previous command.
             self.state.cluster_query = None;
+            self.state.password_check = None;
             self.fences.demand = None;
         }
         if self.state.is_closing {

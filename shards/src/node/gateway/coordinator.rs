@@ -8,10 +8,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::users::PasswordHash;
 use oarlock_kvserver::ExecuteError;
-use oarlock_rpc::{Completion, End as _, Method};
+use oarlock_rpc::{Completion, End as _, Method, codec};
 use parking_lot::Mutex;
 
+use super::messages::CHECK_PASSWORD;
 use super::nodes::Nodes;
 
 /// The callback for the reply. It must not block.
@@ -44,6 +46,17 @@ impl CoordinatorCalls {
             deadline: Instant::now() + self.timeout,
             done,
         });
+    }
+
+    /// Asks once whether `password` is valid for the gateway's user. `done` gets `None` if the call fails.
+    pub(super) fn check_password(
+        &self,
+        password: PasswordHash,
+        done: impl FnOnce(Option<bool>) + Send + 'static,
+    ) {
+        let Some(coordinator) = self.nodes.coordinator() else { return done(None) };
+        let done = Completion::new(move |reply| done(reply.and_then(|it| codec::decode(&it).ok())));
+        coordinator.start(CHECK_PASSWORD, password.to_string().into_bytes(), done);
     }
 
     pub(super) fn has_failed_calls(&self) -> bool {

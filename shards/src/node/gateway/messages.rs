@@ -48,6 +48,12 @@ pub(super) const COMMAND: Method = Method::urgent("Gateway.Command");
 /// 0.4.0 do not know it.
 pub(super) const CROSS_SLOT: Method = Method::urgent("Gateway.CrossSlot");
 
+/// Asks the coordinator whether a password is valid for the gateway's own user. The arguments are the password's hash
+/// in hexadecimal digits, so their size is fixed. The reply is a `bool`.
+///
+/// The call is not retried, because nodes of release 0.4.0 do not know it, and a login must not wait for them.
+pub(super) const CHECK_PASSWORD: Method = Method::urgent("Gateway.CheckPassword");
+
 /// The names of the commands that a gateway's clients have sent with keys in several slots, since its previous call.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct CrossSlotCommands(pub(super) Vec<String>);

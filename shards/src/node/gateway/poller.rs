@@ -46,9 +46,12 @@ pub(super) struct NodePoller {
 
 /// The passwords with which a client may log in to the gateway under the name of the gateway's user.
 ///
-/// If a password is configured for clients, only that one is valid. Otherwise the gateway's own password is, and so is
-/// the one that it has replaced, because an application cannot change its URL at the same instant. Accepting the
-/// previous password grants nothing: such a gateway gives a client the same permissions without a login.
+/// If a password is configured for clients, only that one is valid. Otherwise the gateway's own password is, and
+/// the front end asks a node about any other.
+///
+/// If no node decides, the password that the gateway has replaced is valid too, because an application cannot change
+/// its URL at the same instant. Accepting the previous password grants nothing: such a gateway gives a client the same
+/// permissions without a login.
 pub(super) struct ClientLogins {
     current: Option<PasswordHash>,
     previous: Option<PasswordHash>,
@@ -63,6 +66,7 @@ impl ClientLogins {
         Self { current: configured.or(own), previous: None, is_configured, received: None }
     }
 
+    /// The current password must come first: the front end accepts only the first one without asking a node.
     fn apply_to(&self, received: &Settings) -> Settings {
         received.clone().at_gateway(self.current.into_iter().chain(self.previous))
     }
@@ -457,4 +461,23 @@ fn is_cut_off(node: PeerId, reports: &[Arc<Report>]) -> bool {
     };
     let own = reports.iter().filter(|report| report.status.id == node);
     own.flat_map(|report| &report.groups).any(|it| it.leader.is_none() && has_leader(it.group))
+}
+
+#[cfg(test)]
+mod tests {
+    use oarlock_keyspace::users::User;
+
+    use super::*;
+
+    #[test]
+    fn the_gateways_user_has_the_current_password_first_and_then_the_previous_one() {
+        let [previous, current] = ["previous", "current"].map(|it| PasswordHash::of(it.as_bytes()));
+        let logins =
+            ClientLogins { previous: Some(previous), ..ClientLogins::new(None, Some(current)) };
+        let received = Settings::default().for_gateway_of(&User::with_all_rights("app"));
+
+        let settings = logins.apply_to(&received);
+        let user = settings.users().get(b"app").unwrap();
+        assert_eq!(user.passwords(), Some(&[current, previous][..]));
+    }
 }

@@ -10,8 +10,9 @@ use oarlock_rpc::tcp::GatewayDetails;
 use oarlock_rpc::{Denial, ReplySlot, Service, URGENT_BYTES_MAX, UnknownMethod, codec};
 
 use super::messages::{
-    ANNOUNCE, BEAT, Beat, COMMAND, CROSS_SLOT, CallKind, ClusterKey, CrossSlotCommands, FEED_POLL,
-    FENCED, FeedPoll, GROUP_CALL, GroupReport, LONG_FEED_POLL, Report, VERSION, split_trailer,
+    ANNOUNCE, BEAT, Beat, CHECK_PASSWORD, COMMAND, CROSS_SLOT, CallKind, ClusterKey,
+    CrossSlotCommands, FEED_POLL, FENCED, FeedPoll, GROUP_CALL, GroupReport, LONG_FEED_POLL,
+    Report, VERSION, split_trailer,
 };
 use super::replies::{ReplyLimit, shorten_feed_batch};
 use super::requests::{self, Admitted};
@@ -225,6 +226,7 @@ impl Service for GatewayService {
             ANNOUNCE.name,
             COMMAND.name,
             CROSS_SLOT.name,
+            CHECK_PASSWORD.name,
         ]
         .contains(&method)
         {
@@ -245,6 +247,8 @@ impl Service for GatewayService {
         } else if let Ok(user) = link.user() {
             if method == COMMAND.name {
                 link.execute(user, args, reply);
+            } else if method == CHECK_PASSWORD.name {
+                link.check_password(args, reply);
             } else if method == CROSS_SLOT.name {
                 if let Ok(CrossSlotCommands(names)) = codec::decode(args) {
                     link.front().add_cross_slot_commands(&names);

@@ -119,13 +119,17 @@ impl RunningGateway {
         let router = Router { clients, next_rounds: round_sender, scripts: Arc::default() };
         let store = GatewayStore { router: router.clone(), poller: Arc::clone(&poller) };
         let coordinator = Arc::clone(&poller.coordinator);
-        let front =
-            FrontEnd::for_gateway(Arc::new(store), front, splits_mset, move |command, done| {
-                match codec::encode(&command) {
-                    Ok(args) => coordinator.call(COMMAND, args, done),
-                    Err(_) => done(Err(ExecuteError::TooLarge)),
-                }
-            });
+        let checker = Arc::clone(&poller.coordinator);
+        let front = FrontEnd::for_gateway(
+            Arc::new(store),
+            front,
+            splits_mset,
+            move |command, done| match codec::encode(&command) {
+                Ok(args) => coordinator.call(COMMAND, args, done),
+                Err(_) => done(Err(ExecuteError::TooLarge)),
+            },
+            move |password, done| checker.check_password(password, done),
+        );
         poller.front.get_or_init(|| Arc::downgrade(&front));
 
         // From here on, an early return drops the gateway, which stops what has started.

@@ -144,8 +144,16 @@ fn auth(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 
 /// After a wrong password the client stays the user that it was.
 fn authenticate(context: &mut Context<'_>, user: &[u8], password: &[u8]) -> CommandResult<()> {
-    let Some(login) = context.front.users.log_in(user, Proof::Password(PasswordHash::of(password)))
-    else {
+    let password = PasswordHash::of(password);
+    let users = &context.front.users;
+    let verdict = context.state.password_check.as_ref().and_then(|it| it.verdict_on(password));
+    let login = match verdict {
+        Some(true) => users.log_in_verified(user),
+        Some(false) => None,
+        None => users.log_in(user, Proof::Password(password)),
+    };
+
+    let Some(login) = login else {
         context.front.denials.record(Refusal::failed_login(user), context.state.client.line());
         let message = "invalid username-password pair or user is disabled.";
         return Err(CommandError::with_code("WRONGPASS", message));

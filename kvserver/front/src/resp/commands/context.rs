@@ -28,7 +28,7 @@ use crate::resp::server_state::question::{Findings, Question};
 use crate::resp::server_state::saving::Piece;
 use crate::resp::server_state::subscriptions::{Subscriber, Topic};
 use crate::resp::server_state::tracker::Tracker;
-use crate::resp::server_state::users::Login;
+use crate::resp::server_state::users::{Login, PasswordCheck};
 
 /// The row of a command in the front end's table.
 pub(crate) type Command = Spec<Handler>;
@@ -198,6 +198,8 @@ pub(crate) struct ClientState {
     is_reserve_user: Option<bool>,
     /// The cluster query for the current command.
     pub(in crate::resp) cluster_query: Option<Arc<ClusterQuery>>,
+    /// The check of the password that the current command gives, at a gateway.
+    pub(in crate::resp) password_check: Option<Arc<PasswordCheck>>,
     /// Whether the last blocking command found data immediately.
     pub(crate) expects_data: bool,
     /// Whether the connection is closed once the replies so far are sent.
@@ -238,6 +240,7 @@ impl ClientState {
             resends_at_switch,
             awaited_kills: None,
             cluster_query: None,
+            password_check: None,
             expects_data: false,
             is_closing: false,
             settings_changes: front.store.settings_changes(),

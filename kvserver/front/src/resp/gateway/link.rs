@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 use crossbeam_channel::{Sender, bounded};
 use oarlock_keyspace::Settings;
-use oarlock_keyspace::users::DEFAULT_USER;
+use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash};
 use oarlock_rpc::{ReplySlot, codec};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
@@ -18,6 +18,7 @@ use super::permissions::{GatewayUser, may_subscribe};
 use super::role::{FORWARDED_COMMANDS, ForwardedCommand};
 use crate::resp::commands::table::front_end_command_of;
 use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::denials::Refusal;
 use crate::resp::server_state::gateways::{GatewayProfile, Presence};
 use crate::resp::server_state::users::{Login, Proof};
 use crate::resp::visitor::{Claim, NotAllowed};
@@ -144,6 +145,32 @@ impl GatewayLink {
         // Read the user after the settings, so that its permissions are at least as new as the settings' version.
         let settings = self.front.store.settings();
         Some(settings.for_gateway_of(&self.login().ok()?.user))
+    }
+
+    /// Replies whether a password is valid for the gateway's own user. `args` is its hash, in hexadecimal digits.
+    ///
+    /// As for `AUTH`, the node first reads the ACL from the leader, and records a wrong password as a failed login.
+    /// There is no reply if that read fails, or if the new ACL refuses the gateway's own credentials.
+    pub fn check_password(self: &Arc<Self>, args: &[u8], reply: ReplySlot) {
+        let Some(password) = std::str::from_utf8(args).ok().and_then(PasswordHash::parse) else {
+            return;
+        };
+        if !self.front.store.has_leader() {
+            return;
+        }
+
+        let link = Arc::downgrade(self);
+        self.front.users.read_with(move |result| {
+            let Some(link) = result.ok().and_then(|()| link.upgrade()) else { return };
+            let Ok(login) = link.login() else { return };
+            let is_valid = login.user.accepts(Some(password));
+            if !is_valid {
+                let name = login.user.name();
+                let client = format!("addr={} user={}", link.address, name.escape_debug());
+                link.front.denials.record(Refusal::failed_login(name.as_bytes()), client);
+            }
+            reply.complete(codec::encode(&is_valid).ok());
+        });
     }
 
     /// The front end of this node.

@@ -4,12 +4,13 @@
 //! forwards them to its *coordinator*: one of the nodes, which executes them as the gateway's user.
 
 use std::slice;
-use std::sync::Arc;
-use std::task::Wake;
+use std::sync::{Arc, OnceLock};
+use std::task::{Wake, Waker};
 
 use crossbeam_channel::{Receiver, bounded};
 use oarlock_keyspace::commands::{CommandError, CommandResult, Group};
 use oarlock_keyspace::reply::Reply;
+use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash};
 use oarlock_keyspace::{Bytes, Op, Protocol};
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,7 @@ use crate::resp::server_state::clients::Client;
 use crate::resp::server_state::role::Role;
 use crate::resp::server_state::saving::Piece;
 use crate::resp::server_state::subscriptions::{Subscriptions, Topic};
-use crate::resp::server_state::users::Login;
+use crate::resp::server_state::users::{KnownUsers, Login, PasswordCheck};
 use crate::resp::server_state::{FrontEnd, RespOptions, error_reply};
 use crate::resp::{Destination, Store};
 
@@ -46,6 +47,10 @@ pub(super) const FORWARDED_COMMANDS: [&str; 15] = [
     "save",
 ];
 
+/// The maximum number of outstanding password checks. An additional one is treated like a failed call. Clients that try
+/// many passwords therefore cannot use up the 4,096 open calls that a node allows on the gateway's connection.
+const PASSWORD_CHECKS_MAX: usize = 1024;
+
 /// A forwarded command, with the protocol version for its reply.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ForwardedCommand {
@@ -60,23 +65,35 @@ impl Wire for ForwardedCommand {
 /// Receives the encoded reply to a [`ForwardedCommand`], and must not block.
 type OnForwardedReply = Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>;
 
+/// Receives whether a password is valid, or `None` if no node has decided that. It must not block.
+type OnPasswordVerdict = Box<dyn FnOnce(Option<bool>) + Send>;
+
 /// The role of a gateway's front end.
 struct GatewayRole<F> {
     send_to_coordinator: F,
+    check_password: Box<dyn Fn(PasswordHash, OnPasswordVerdict) + Send + Sync>,
+    /// Counts the outstanding password checks: each holds a clone of this `Arc` until its call ends.
+    open_checks: Arc<()>,
     /// Whether the operator has given up the atomicity of `MSET`, so that its keys may be in several slots.
     splits_mset: bool,
 }
 
 impl FrontEnd {
-    /// The front end of a gateway. `send_to_coordinator` must not block.
+    /// The front end of a gateway. `send_to_coordinator` and `check_password` must not block.
     #[doc(hidden)]
     pub fn for_gateway(
         store: Arc<dyn Store>,
         options: RespOptions,
         splits_mset: bool,
         send_to_coordinator: impl Fn(ForwardedCommand, OnForwardedReply) + Send + Sync + 'static,
+        check_password: impl Fn(PasswordHash, OnPasswordVerdict) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let role = Box::new(GatewayRole { send_to_coordinator, splits_mset });
+        let role = Box::new(GatewayRole {
+            send_to_coordinator,
+            check_password: Box::new(check_password),
+            open_checks: Arc::default(),
+            splits_mset,
+        });
         Self::with_role(store, options, role, Subscriptions::counted_by_nodes())
     }
 }
@@ -158,6 +175,38 @@ impl<F: Fn(ForwardedCommand, OnForwardedReply) + Send + Sync> Role for GatewayRo
 
     fn shares_default_password(&self) -> bool {
         false
+    }
+
+    /// A node decides on every password for the gateway's user, except the one with which the gateway itself logs in.
+    /// That one is the first in the gateway's copy of the user. If clients have a password of their own, no other is
+    /// valid, so no node is asked.
+    fn needs_password_check(&self, users: &KnownUsers, name: &[u8], password: &[u8]) -> bool {
+        if users.own_password().is_some() || name == DEFAULT_USER.as_bytes() {
+            return false;
+        }
+        users.get(name).is_some_and(|user| {
+            let current = user.passwords().and_then(<[_]>::first);
+            current != Some(&PasswordHash::of(password))
+        })
+    }
+
+    fn begin_password_check(&self, password: PasswordHash, waker: Waker) -> Arc<PasswordCheck> {
+        let check = Arc::new(PasswordCheck { password, result: OnceLock::new() });
+        let open_check = Arc::clone(&self.open_checks);
+        let shared = Arc::clone(&check);
+        let on_verdict = move |verdict: Option<bool>| {
+            drop(open_check);
+            _ = shared.result.set(verdict);
+            waker.wake();
+        };
+
+        // The role itself holds one reference.
+        if Arc::strong_count(&self.open_checks) - 1 > PASSWORD_CHECKS_MAX {
+            on_verdict(None);
+        } else {
+            (self.check_password)(password, Box::new(on_verdict));
+        }
+        check
     }
 
     /// The gateway's store answers a read of the ACL itself, from the nodes' reports, so that read is not batched.

@@ -25,6 +25,7 @@ use super::precedence::Precedence;
 use super::subscribing::{self, ATTEMPT_MAX, Subscribing, is_subscription};
 use super::wait::{Reason, Wait};
 use crate::mistake::NodeMistake;
+use crate::resp::commands::connection::credentials_in;
 use crate::resp::commands::context::{ClientState, Command, Handler, Queued};
 use crate::resp::commands::sentinel;
 use crate::resp::commands::table::{COMMANDS, stand_in_for};
@@ -118,6 +119,7 @@ impl Checks<'_> {
             self.check_is_not_abandoned(command)?;
             self.wait_for_catch_up(command)?;
             self.wait_for_cluster_query(command)?;
+            self.wait_for_password_check(command)?;
             self.wait_for_naming(command)?;
             self.check_may_act_as_sentinel(command)?;
         }
@@ -305,6 +307,15 @@ impl Checks<'_> {
             && !questions_for_nodes(self.front, self.state, command).is_empty()
             && self.front.other_node_count() > 0;
         wait_if_some(must_wait.then(|| self.now + PEER_TIMEOUT), Reason::ClusterQuery)
+    }
+
+    fn wait_for_password_check(&self, command: &ParsedCommand) -> Verdict {
+        let must_wait = self.state.password_check.is_none()
+            && self.state.transaction.is_none()
+            && credentials_in(command.row, &command.arguments).is_some_and(|(name, password)| {
+                self.front.role.needs_password_check(&self.front.users, name, password)
+            });
+        wait_if_some(must_wait.then(|| self.now + PEER_TIMEOUT), Reason::PasswordCheck)
     }
 
     fn wait_for_naming(&self, command: &ParsedCommand) -> Verdict {

@@ -15,6 +15,7 @@ use crossbeam_channel::TryRecvError;
 use oarlock_keyspace::Answer;
 use oarlock_keyspace::commands::{CommandError, CommandResult, Flag};
 use oarlock_keyspace::reply::Writer;
+use oarlock_keyspace::users::PasswordHash;
 
 use super::blocked::{Blocked, Outcome};
 use super::fences::FencePoint;
@@ -28,6 +29,7 @@ use super::{
 };
 use crate::error::{ExecuteError, REQUEST_BYTES_MAX};
 use crate::mistake::NodeMistake;
+use crate::resp::commands::connection::credentials_in;
 use crate::resp::commands::context::{Context, Mute};
 use crate::resp::commands::table::COMMANDS;
 use crate::resp::commands::transactions::SentTransaction;
@@ -71,6 +73,13 @@ impl CommandProcessor {
             Reason::ClusterQuery => {
                 let questions = checks::questions_for_nodes(front, state, &command);
                 state.cluster_query = Some(front.cluster_queries.begin(questions, state.waker()));
+            }
+            Reason::PasswordCheck => {
+                let (_, password) = credentials_in(command.row, &command.arguments)
+                    .expect("only a command with a password waits for its check");
+                let check =
+                    front.role.begin_password_check(PasswordHash::of(password), state.waker());
+                state.password_check = Some(check);
             }
             _ => {}
         }
@@ -189,6 +198,9 @@ impl CommandProcessor {
             Reason::Fence(_) => self.fences.outcome().is_some(),
             Reason::CatchUp => !self.subscribing.is_catching_up(),
             Reason::ClusterQuery => state.cluster_query.as_ref().is_none_or(|it| it.is_complete()),
+            Reason::PasswordCheck => {
+                state.password_check.as_ref().is_none_or(|it| it.result.get().is_some())
+            }
             Reason::Naming => failover::is_naming_settled(front, state, now),
             // The blocked command decides in its next step whether it sleeps again.
             Reason::Data => true,

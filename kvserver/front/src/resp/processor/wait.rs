@@ -63,7 +63,8 @@
 //!
 //! | reason | the earlier command | after an orderly close, the write |
 //! |---|---|---|
-//! | `Users` | gives a password (`AUTH`, `HELLO`), shows users, or is `MONITOR` or `SYNC`. These read the ACL from the leader even if the local copy seems current. For a correct password, a gateway does so only while the user has several | continues |
+//! | `Users` | gives a password (`AUTH`, `HELLO`), shows users, or is `MONITOR` or `SYNC`. These read the ACL from the leader even if the local copy seems current. A gateway skips the read for its own current or previous password, and for the clients' password | continues |
+//! | `PasswordCheck`, only at a gateway | gives a password for the gateway's user, other than the gateway's current one (1 s at most) | continues |
 //! | `Fence` | is a tracked read (250 ms at most), `CLIENT TRACKING`, or a tracking client's `PING` or `INFO` (1 s at most) | continues |
 //! | `CatchUp` | is a subscription or a subscriber's `PING`, and waits for this process's change feed | is dropped if the current attempt fails or takes more than 2.5 s, and otherwise continues |
 //! | `ClusterQuery` | is about all clients, such as `CLIENT LIST` | continues |
@@ -157,6 +158,9 @@ pub(super) enum Reason {
     CatchUp,
     /// A command about all clients waits for the replies of the other nodes, and times out after 1 s.
     ClusterQuery,
+    /// At a gateway, `AUTH` or `HELLO` waits for a node to decide whether its password is valid. If the call fails, or
+    /// times out after 1 s, the gateway accepts only its own current and previous password.
+    PasswordCheck,
     /// A Sentinel command waits for a new leader to name the master, and times out after 1 s.
     Naming,
     /// A blocking command sleeps between its attempts. It wakes when one of its keys is written, at `CLIENT UNBLOCK`,

@@ -1,16 +1,18 @@
 //! [`Role`]: all that a front end does differently depending on where it runs.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::task::Waker;
 
 use crossbeam_channel::Receiver;
 use oarlock_keyspace::commands::{CommandResult, Group};
+use oarlock_keyspace::users::PasswordHash;
 use oarlock_keyspace::{Bytes, Op, Protocol};
 
 use super::account::MemoryAccount;
 use super::clients::Client;
 use super::saving::Piece;
 use super::subscriptions::Topic;
-use super::users::Login;
+use super::users::{KnownUsers, Login, PasswordCheck};
 use crate::resp::Store;
 use crate::resp::pipeline::split::SplitCommand;
 
@@ -69,6 +71,16 @@ pub(in crate::resp) trait Role: Send + Sync {
     /// to this front end.
     fn shares_default_password(&self) -> bool {
         true
+    }
+
+    /// Whether another process must decide if `password` is valid for the user `name`.
+    fn needs_password_check(&self, _users: &KnownUsers, _name: &[u8], _password: &[u8]) -> bool {
+        false
+    }
+
+    /// Asks that process. `waker` is woken when the check has its result.
+    fn begin_password_check(&self, password: PasswordHash, _waker: Waker) -> Arc<PasswordCheck> {
+        Arc::new(PasswordCheck { password, result: OnceLock::from(None) })
     }
 
     /// Whether a read of the ACL may share a request with the reads of clients.

@@ -15,7 +15,7 @@
 //! in the same way, or by a request that passes the store's check.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash, RESCUE_USER, User, Users};
@@ -76,6 +76,23 @@ pub(in crate::resp) enum Proof {
     Password(PasswordHash),
     /// A client certificate with the user's name.
     Certificate,
+}
+
+/// A gateway's call that asks a node whether a password is valid for the gateway's user.
+///
+/// It serves a single `AUTH` or `HELLO`. The result is not cached, because the gateway learns of a password's removal
+/// only with its next heartbeat.
+pub(in crate::resp) struct PasswordCheck {
+    pub(in crate::resp) password: PasswordHash,
+    /// Set when the call ends: whether the password is valid, or `None` if no node has decided that.
+    pub(in crate::resp) result: OnceLock<Option<bool>>,
+}
+
+impl PasswordCheck {
+    /// Whether `password` is valid, if this check is about it and a node has decided.
+    pub(in crate::resp) fn verdict_on(&self, password: PasswordHash) -> Option<bool> {
+        self.result.get().copied().flatten().filter(|_| self.password == password)
+    }
 }
 
 /// The user that a connection acts as.
@@ -232,6 +249,14 @@ impl KnownUsers {
         let is_default = name == DEFAULT_USER.as_bytes();
         let is_keeping_up = self.store.is_keeping_up();
         Some(Login { user, is_default, changes, unconfirmed, is_keeping_up })
+    }
+
+    /// Logs in as the user `name`, whose password a node has accepted in a [`PasswordCheck`].
+    pub(in crate::resp) fn log_in_verified(&self, name: &[u8]) -> Option<Login> {
+        // As with a certificate, the credential has been verified elsewhere, so the user only has to be enabled.
+        let mut login = self.log_in(name, Proof::Certificate)?;
+        login.confirm();
+        Some(login)
     }
 
     /// The login of a connection that has not named a user, if it gets one.
