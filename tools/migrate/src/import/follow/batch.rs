@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use anyhow::{Context as _, bail};
 use oarlock_cli::resp::{Command, Reply};
-use oarlock_keyspace::commands::{DATA_COMMANDS, level_of_options};
+use oarlock_keyspace::commands::DATA_COMMANDS;
 use oarlock_keyspace::{Bytes, Level, key_slot};
 
 use crate::import::live::Key;
@@ -70,7 +70,7 @@ impl Effect {
 pub(super) struct Write {
     /// The command's name in the command table.
     name: &'static str,
-    /// Whether the command, or one of its options, needs feature level 5.
+    /// Whether the command needs feature level 5.
     needs_level_five: bool,
     pub(super) keys: Vec<Key>,
     command: Command,
@@ -91,7 +91,7 @@ impl Write {
         let keys = row.keys_in(words).map(|key| (db, key.to_vec())).collect();
         Ok(Self {
             name: row.name,
-            needs_level_five: row.level.max(level_of_options(row.name, words)) == Level::FIVE,
+            needs_level_five: row.level == Level::FIVE,
             fields: if row.name == "hdel" {
                 words.iter().skip(2).cloned().collect()
             } else {
@@ -135,7 +135,7 @@ impl Write {
             && let Some(error) = replies.iter().filter_map(Reply::error).find(is_unavailable)
         {
             bail!(
-                "the source's clients use {} in a way that needs feature level 5. Finish the upgrade of \
+                "the source's clients use {}, which needs feature level 5. Finish the upgrade of \
                  the cluster, and run the same command to resume. The cluster has replied: {error}",
                 self.name.to_uppercase()
             );
@@ -305,12 +305,14 @@ mod tests {
         for (line, error) in [
             ("XACKDEL s g IDS 1 1", "ERR XACKDEL is not available: node 3 holds level 4"),
             ("XDELEX s IDS 1 1", "ERR unknown command 'XDELEX', with args beginning with: 's'"),
-            ("XTRIM s MAXLEN = 5 LIMIT 9 ACKED", "ERR this option is not available: node 3 holds"),
         ] {
             let message = check(line, error).unwrap_err().to_string();
             assert!(message.contains("needs feature level 5") && message.ends_with(error));
             check(line, "WRONGTYPE").unwrap();
         }
+        // The key is copied again instead.
+        check("XTRIM s MAXLEN = 5 ACKED", "ERR this option is not available: node 3 holds")
+            .unwrap();
     }
 
     #[test]
