@@ -73,7 +73,8 @@ fn a_metric_counts_each_failover_once() {
     };
 
     let before = count_after_a_write();
-    nodes.kill(nodes.leader());
+    let leader = nodes.leader();
+    nodes.kill(leader);
     assert_eq!(count_after_a_write(), before + 1);
 }
 
