@@ -344,9 +344,13 @@ impl Stream<'_> {
     ) -> Result<Vec<Pending>, OpError> {
         let budget = self.chunks.budget();
 
+        // A trimmed entry stays pending, and nothing claims it. A capped stream can therefore collect any number of
+        // them, so the search starts after them.
+        let Some(first) = self.first_entry()? else { return Ok(Vec::new()) };
+
         // The top of the heap is the most recently delivered of the entries that have been chosen so far.
         let mut chosen = BinaryHeap::new();
-        for pending in self.all_pending(group, None)? {
+        for pending in self.pending_in(group, None, first.id..=StreamId::MAX)? {
             let pending = pending?;
             let is_full = chosen.len() >= count;
             let is_too_recent = is_full && chosen.peek().is_none_or(|latest| pending > *latest);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::value::Stream;
 use crate::bytes::Bytes;
 use crate::collection::tests::TestStore;
 use crate::commands::waiting::call::{Attempt, Finding, WaitingCall};
@@ -374,4 +375,21 @@ fn only_an_option_raises_the_level_of_a_command_and_a_name_or_a_field_does_not()
             [command].into_iter().chain(rest.split(' ')).map(Bytes::from).collect();
         assert_eq!(level_of_options(command, &arguments), level, "{command} {rest}");
     }
+}
+
+#[test]
+fn the_cost_of_claim_does_not_grow_with_pending_entries_that_were_trimmed() {
+    const TRIMMED: usize = 3000;
+
+    let mut store = TestStore::new();
+    for id in 1..=TRIMMED + 1 {
+        store.send(&format!("XADD k {id} f v"));
+    }
+    store.check("XGROUP CREATE k g 0; XREADGROUP GROUP g a STREAMS k >; XTRIM k MAXLEN 1");
+
+    let data = store.data();
+    let (stream, group) = Stream::open_group(&data, b"k", b"g").unwrap().unwrap();
+    assert_eq!(stream.longest_idle(&group, 9, |_| true).unwrap().len(), 1);
+    let steps = data.budget.spent().steps;
+    assert!(steps < TRIMMED, "{steps} steps");
 }
