@@ -52,6 +52,11 @@ impl Portion {
         }
     }
 
+    /// What is left of this portion after `used_bytes`. `None` if they exceed it.
+    pub(super) fn after(self, used_bytes: usize) -> Option<Self> {
+        self.bytes.checked_sub(used_bytes).map(|bytes| Self { bytes })
+    }
+
     /// An upper bound on the number of entries in this portion.
     pub(super) fn len_max(self) -> usize {
         self.bytes / ENTRY_BYTES_MIN + 1

@@ -164,10 +164,16 @@ impl Reader<'_, '_> {
     /// Serves the id `>`. Returns `None` if there is nothing to deliver.
     fn read_new(&mut self, request: &Request<'_>) -> Result<Option<Reply>, OpError> {
         let mut replies = Items::default();
+        let room = self.stream.chunks.budget().answer_bytes_left.get();
         if let Some(idle_millis_min) = request.claim_idle_millis {
             self.claim_idle(idle_millis_min, request.count, &mut replies)?;
         }
-        if replies.len() < request.count {
+
+        // The claimed entries and the new ones share one portion.
+        let used_bytes = room - self.stream.chunks.budget().answer_bytes_left.get();
+        if let Some(rest) = self.portion.after(used_bytes).filter(|_| replies.len() < request.count)
+        {
+            self.portion = rest;
             self.deliver_unread(request, &mut replies)?;
         }
         Ok((!replies.is_empty()).then(|| replies.into_array()))

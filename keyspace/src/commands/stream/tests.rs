@@ -393,3 +393,17 @@ fn the_cost_of_claim_does_not_grow_with_pending_entries_that_were_trimmed() {
     let steps = data.budget.spent().steps;
     assert!(steps < TRIMMED, "{steps} steps");
 }
+
+#[test]
+fn claimed_and_new_entries_share_the_portion_of_a_shortened_reply() {
+    let mut store = TestStore::new();
+    let value = "x".repeat(1 << 20);
+    (1..=50).for_each(|id| _ = store.call(["XADD", "k", &id.to_string(), "f", &value]));
+    store.check("XGROUP CREATE k g 0; XREADGROUP GROUP g a COUNT 2 STREAMS k >");
+
+    // The first read claims two entries and adds four new ones. The second one claims all six.
+    for _ in 0..2 {
+        let reply = store.send("XREADGROUP GROUP g b CLAIM 0 STREAMS k >");
+        assert_eq!(reply.matches("$1 f ").count(), 6);
+    }
+}
