@@ -356,10 +356,16 @@ fn level_four_refuses_the_commands_and_options_of_redis_8() {
     assert!(store.send("XDELEX k IDS 1 1").starts_with("-ERR unknown command"));
     assert!(store.send("XACKDEL k g IDS 1 1").starts_with("-ERR unknown command"));
 
-    let call = waiting_call("XREADGROUP GROUP g a BLOCK 0 CLAIM 5 STREAMS k >").unwrap();
+    let mut call = waiting_call("XREADGROUP GROUP g a BLOCK 0 CLAIM 5 STREAMS k >").unwrap();
     let answers = execute(store.data(), &[call.plan(Attempt::Probe).op]);
     let refusal = "-ERR 'xreadgroup' may write, but was sent as a read\r\n";
     assert_eq!(answers[0], Answer::Reply(refusal.into()));
+
+    // A gateway or a clerk does not check the level first. Its client still gets the ordinary error.
+    assert_eq!(call.on_answer(&answers[0]), Finding::Due);
+    let answers = execute(store.data(), &[call.plan(Attempt::Take).op]);
+    assert_eq!(call.on_answer(&answers[0]), Finding::Reply);
+    assert_eq!(answers[0], Answer::Reply("-ERR syntax error\r\n".into()));
 }
 
 #[test]

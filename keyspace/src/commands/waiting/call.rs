@@ -15,6 +15,9 @@ use crate::settings::Settings;
 /// possible one, so the command has no other effect.
 const ID_OF_REFRESH: &str = "18446744073709551615-18446744073709551614";
 
+/// How a store below feature level 5 answers the probe of a call with `CLAIM`, which it does not recognise as a probe.
+const REFUSED_PROBE: &[u8] = b"-ERR 'xreadgroup' may write, but was sent as a read\r\n";
+
 /// A call of a command that blocks if it finds no data.
 ///
 /// When the call times out, it normally replies with the null array. If it has found elements, but the store had no
@@ -225,6 +228,10 @@ impl WaitingCall {
             Some(Probe::Ready) => Finding::Ready,
             Some(Probe::Due) => Finding::Due,
             None if matches!(answer, Answer::Reply(reply) if is_nothing(reply)) => Finding::Nothing,
+            // The client must not see this error. The command itself gets the syntax error that it has at that level.
+            None if matches!(answer, Answer::Reply(reply) if reply.starts_with(REFUSED_PROBE)) => {
+                Finding::Due
+            }
             None => Finding::Reply,
         }
     }
