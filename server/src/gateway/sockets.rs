@@ -19,32 +19,27 @@ use crate::error::Error;
 use crate::http;
 use crate::unix_socket::{self, PRIVATE_MODE};
 
-/// The assumed age of the connections that the service manager has queued. Their real age is unknown, because no
-/// gateway may have run for a long time. With this age their writes count as late, and are executed only if the client
-/// is still connected.
-const ACTIVATION_QUEUE_AGE: Duration = Duration::from_secs(60);
+/// The assumed age of the connections that are queued at an inherited socket. Their real age is unknown: no gateway may
+/// have run for a long time, or the predecessor may have been paused or out of file descriptors. With this age their
+/// writes count as late, and are executed only if the client is still connected.
+const QUEUE_AGE: Duration = Duration::from_secs(60);
 
 /// Listening sockets that another process has bound.
 pub(super) struct Inherited {
     sockets: Vec<Socket>,
     is_from_service_manager: bool,
-    /// No connection in their accept queues is older.
-    queued_since: Instant,
 }
 
 impl Inherited {
     pub(super) fn from_service_manager(sockets: Vec<OwnedFd>) -> Self {
-        let now = Instant::now();
         Self {
             sockets: sockets.into_iter().map(Socket::from).collect(),
             is_from_service_manager: true,
-            queued_since: now.checked_sub(ACTIVATION_QUEUE_AGE).unwrap_or(now),
         }
     }
 
-    /// The predecessor is still accepting from these sockets, so no connection has waited there.
     pub(super) fn from_predecessor(sockets: Vec<Socket>) -> Self {
-        Self { sockets, is_from_service_manager: false, queued_since: Instant::now() }
+        Self { sockets, is_from_service_manager: false }
     }
 
     /// Removes the sockets that listen on the `host:port` in `address`.
@@ -75,7 +70,8 @@ impl Inherited {
         if wanted.is_empty() {
             return Ok(None);
         }
-        Listener::from_shared(wanted, self.queued_since).map(Some)
+        let now = Instant::now();
+        Listener::from_shared(wanted, now.checked_sub(QUEUE_AGE).unwrap_or(now)).map(Some)
     }
 
     /// Closes the sockets that no setting names. Fails if they are the service manager's, because it would keep
@@ -184,4 +180,26 @@ fn check_exposure(config: &GatewayConfig, bound: &[SocketAddr]) -> Result<(), Er
         );
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_connection_that_the_predecessor_has_not_accepted_counts_as_old() {
+        let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = socket.local_addr().unwrap();
+        let _queued = TcpStream::connect(address).unwrap();
+
+        let mut inherited = Inherited::from_predecessor(vec![socket.into()]);
+        let listener = inherited.take_tcp(Some(&address.to_string())).unwrap().unwrap();
+        let (sender, ages) = mpsc::channel();
+        let serve = move |_: Socket, queued_at: Instant| sender.send(queued_at.elapsed()).unwrap();
+        let _accepting = listener.accept_with_arrival_time("test-accept", serve).unwrap();
+        assert!(ages.recv().unwrap() >= QUEUE_AGE);
+    }
 }
