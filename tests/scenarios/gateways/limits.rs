@@ -63,6 +63,26 @@ fn a_command_that_arrives_before_the_first_report_is_held_to_the_limits_of_the_c
     assert!(error.contains("the command exceeds 8388608 bytes"), "{error}");
 }
 
+#[virtual_time::test]
+fn a_message_that_arrives_before_the_first_report_is_held_to_the_argument_limit() {
+    let nodes = Nodes::start();
+    execute(&mut nodes.redis(nodes.leader()), "CONFIG SET proto-max-bulk-len 4mb");
+    let addr = free_addr();
+    let gateway = Gateway::start(&[addr.to_string()], "--wait 30s");
+    let mut client = gateway.redis();
+    let command = redis::cmd("PUBLISH").arg("news").arg(vec![b'x'; 5 << 20]).get_packed_command();
+    client.send_packed_command(&command).unwrap();
+    sleep(Duration::from_secs(1));
+
+    // Only now does the gateway's address lead to a node.
+    let _proxy = Proxy::start(addr, nodes.client_addr(1).parse().unwrap(), |_| {
+        Ok(Route::with_request_filter(|_, _| true))
+    })
+    .unwrap();
+    let error = client.recv_response().and_then(Value::extract_error).unwrap_err().to_string();
+    assert!(error.contains("proto-max-bulk-len"), "{error}");
+}
+
 /// Starts a cluster, and a gateway that accepts replies of up to 16 MiB.
 fn cluster_with_small_gateway(has_groups: bool) -> (Nodes, Gateway) {
     let nodes = Nodes::start();

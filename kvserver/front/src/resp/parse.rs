@@ -14,7 +14,7 @@ use oarlock_keyspace::{DUMP_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 
 use crate::error::REQUEST_BYTES_MAX;
 use oarlock_keyspace::commands::Arguments;
-use oarlock_keyspace::{SizeLimits, parse_integer};
+use oarlock_keyspace::{Bytes, SizeLimits, parse_integer};
 
 /// The approximate memory that an argument takes besides its content.
 const ARGUMENT_OVERHEAD_BYTES: usize = 32;
@@ -160,21 +160,26 @@ impl PartialCommand {
         let mean_bytes = self.bytes / (self.arguments.len() + arriving).max(1);
         mean_bytes.saturating_mul(self.missing - arriving)
     }
+}
 
-    /// How many bytes the next argument may have beyond the size limit. This is 0 except for the
-    /// payload of `RESTORE`, which must be able to hold the longest value plus the overhead of
-    /// `DUMP`.
-    fn extra_bytes_allowed(&self) -> usize {
-        match &*self.arguments {
-            [name, _key, _time]
-                if name.eq_ignore_ascii_case(b"RESTORE")
-                    || name.eq_ignore_ascii_case(b"RESTORE-ASKING") =>
-            {
-                DUMP_OVERHEAD_BYTES
-            }
-            _ => 0,
+/// How many bytes the argument after the `earlier` ones may have beyond the size limit. This is 0 except for the
+/// payload of `RESTORE`, which must be able to hold the longest value plus the overhead of `DUMP`.
+fn extra_bytes_allowed(earlier: &[Bytes]) -> usize {
+    match earlier {
+        [name, _key, _time]
+            if name.eq_ignore_ascii_case(b"RESTORE")
+                || name.eq_ignore_ascii_case(b"RESTORE-ASKING") =>
+        {
+            DUMP_OVERHEAD_BYTES
         }
+        _ => 0,
     }
+}
+
+/// Whether a parser with the argument limit `bytes_max` would have refused one of `arguments`.
+pub(super) fn has_oversized_argument(arguments: &[Bytes], bytes_max: usize) -> bool {
+    let mut numbered = arguments.iter().enumerate();
+    numbered.any(|(at, it)| it.len() > bytes_max + extra_bytes_allowed(&arguments[..at]))
 }
 
 /// The result of parsing the next argument of an array.
@@ -438,7 +443,7 @@ impl Parser {
             len
         } else {
             let Some(len) = self.take_bulk_header()? else { return Ok(ArgumentStatus::NeedsInput) };
-            if len > self.limits.word_bytes_max + partial.extra_bytes_allowed() {
+            if len > self.limits.word_bytes_max + extra_bytes_allowed(&partial.arguments) {
                 return Ok(ArgumentStatus::TooLarge { limit: TooLarge::Argument, len });
             }
             // The framing counts too, since even an empty argument takes memory.

@@ -67,7 +67,7 @@ use self::wait::{Activity, Reason};
 use super::commands::context::{ClientState, Command, Context, Handler, Watching};
 use super::commands::table::COMMANDS;
 use super::commands::transactions::{self, TransactionStep};
-use super::parse::{ParseLimits, Parser, TooLarge, memory_bytes};
+use super::parse::{ParseLimits, Parser, TooLarge, has_oversized_argument, memory_bytes};
 use super::pipeline::StoreRequest;
 use super::server_state::FrontEnd;
 use super::server_state::clients::{Blocking, Client};
@@ -297,12 +297,17 @@ impl CommandProcessor {
         arguments: Arguments,
         slice: &mut TimeSlice<'_>,
     ) -> Option<StoreRequest> {
-        // The limit may have fallen since the command was parsed, as it does at a gateway's first report. A node would
+        // The limits may have fallen since the command was parsed, as they do at a gateway's first report. A node would
         // respond to an oversized request by closing the connection that all clients of the gateway share.
         let bytes = memory_bytes(&arguments);
         let bytes_max = self.state.limits.request_bytes;
         if bytes > bytes_max && arguments.iter().map(|it| it.len()).sum::<usize>() > bytes_max {
             self.pending = Some(Pending::too_large(TooLarge::Command, &self.state));
+            return None;
+        }
+        let value_bytes_max = self.state.limits.value_bytes;
+        if bytes > value_bytes_max && has_oversized_argument(&arguments, value_bytes_max) {
+            self.pending = Some(Pending::too_large(TooLarge::Argument, &self.state));
             return None;
         }
 
