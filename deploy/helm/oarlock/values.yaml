@@ -32,7 +32,7 @@ tls:
   # Accept plaintext too, while clients migrate to TLS.
   allowPlaintext: false
 
-# Each pod's volume. Kubernetes refuses a later change of these.
+# Each pod's volume. Kubernetes refuses an upgrade that changes these: see "Enlarge the disks" in the manual.
 storage:
   size: 10Gi
   className: ""
@@ -105,6 +105,9 @@ podMonitor:
 resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 1Gi}
+
+# An existing ServiceAccount for the pods, for example one whose cloud role may write to the backups' bucket.
+serviceAccountName: ""
 
 # The pods' user and group. Set each to null where the platform chooses them.
 podSecurityContext:
