@@ -20,6 +20,7 @@
 //! A long reply may take seconds on a slow link, and the cursor does not advance until it has arrived. Any other poll
 //! would fetch the same events again, and slow the first copy down. So while the transport reports a transfer from a
 //! replica that has an outstanding poll, that poll does not time out, and no other poll is sent to any remote replica.
+//! A poll counts as outstanding until its call ends, even if the reader has switched to another replica meanwhile.
 //! The transport stops reporting the transfer when no more bytes arrive, so a dead replica is still replaced.
 //!
 //! If the group has a newer ACL than this node, the reader delays pub/sub messages until this node has that ACL too. An
@@ -139,6 +140,11 @@ struct State {
     /// The total number of blocking commands that had started on this node at the last [`FeedReader::maintain`]. If the
     /// total has changed, the node had blocked clients, even if they came and went between two checks.
     waits: u64,
+    /// The replica and the send time of each remote long poll whose call has not ended.
+    ///
+    /// `Reading::poll` is not enough to tell whether a reply may be arriving, because it holds only the latest poll. On
+    /// a slow link, the local replica alternates between current and lagging, and each switch replaces that poll.
+    remote_long_polls: Vec<(Source, Instant)>,
     /// The remote replicas that have an outstanding catch-up poll.
     catch_up_polls: BTreeSet<Source>,
     /// The catch-ups that wait for the reply to an outstanding poll. Those for which the same replicas have failed
@@ -154,7 +160,7 @@ struct Reading {
     used_at: Instant,
     /// The events of all entries up to this index have been delivered. `None` before the first batch.
     cursor: Option<Index>,
-    /// The replica that has the outstanding long poll, and when the poll was sent.
+    /// The replica that has the latest outstanding long poll, and when the poll was sent.
     poll: Option<(Source, Instant)>,
     search: Search,
     /// Whether the last batch came from another source than [`Source::Own`].
@@ -197,8 +203,12 @@ impl State {
 
     /// Whether the reply to an outstanding poll may be arriving from one of the `transferring` replicas.
     fn is_receiving(&self, transferring: &[Source]) -> bool {
-        let long_poll = self.reading.as_ref().and_then(|it| it.poll).map(|(source, _)| source);
-        long_poll.iter().chain(&self.catch_up_polls).any(|source| transferring.contains(source))
+        let long_polls = self.remote_long_polls.iter().map(|(source, _)| source);
+        long_polls.chain(&self.catch_up_polls).any(|source| transferring.contains(source))
+    }
+
+    fn forget_long_poll(&mut self, poll: (Source, Instant)) {
+        self.remote_long_polls.retain(|it| *it != poll);
     }
 
     fn queue(&mut self, CatchUp { callers, failed }: CatchUp) {
@@ -471,9 +481,15 @@ impl FeedReader {
             return false;
         }
         reading.poll = Some((source, now));
+        if is_remote {
+            state.remote_long_polls.push((source, now));
+        }
         drop(state);
 
-        let Some(poll) = self.build_poll(None) else { return false };
+        let Some(poll) = self.build_poll(None) else {
+            self.state.lock().forget_long_poll((source, now));
+            return false;
+        };
         let reader = Arc::downgrade(self);
         // The callback may run before `ask` returns, or later on another thread. The flag lets whichever finishes last,
         // this function or the callback, trigger the next poll. A series of immediate replies therefore becomes a loop
@@ -484,6 +500,7 @@ impl FeedReader {
             let Some(reader) = reader.upgrade() else { return };
             let outcome = reader.on_answer((source, now), poll, batch.as_ref());
             if is_remote {
+                reader.state.lock().forget_long_poll((source, now));
                 reader.resume_catch_ups();
             }
             if outcome != PollOutcome::Nothing && call_has_ended.swap(true, Ordering::AcqRel) {

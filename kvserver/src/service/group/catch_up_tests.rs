@@ -156,6 +156,30 @@ fn a_long_message_crosses_the_link_once_when_the_leader_changes() {
 }
 
 #[virtual_time::test]
+fn a_long_message_crosses_the_link_once_although_the_reader_has_abandoned_its_poll() {
+    let (client, leader) = start();
+    let _ended = catch_up(&client, 1);
+    leader.answer();
+
+    // The reader abandons the poll after a timeout, as it does when it switches to the local replica.
+    let later = Instant::now() + Duration::from_secs(5);
+    client.maintain(later);
+    assert_eq!(leader.open_polls(), 1);
+
+    leader.is_transferring.store(true, Ordering::SeqCst);
+    client.maintain(later);
+    let ended = catch_up(&client, 1);
+    assert_eq!(leader.open_polls(), 1, "another poll would fetch the same message again");
+
+    // Once the reply has arrived, the abandoned poll no longer delays other polls.
+    let abandoned_poll = leader.other_questions.lock().remove(0);
+    abandoned_poll.complete(encoded_batch(1));
+    leader.answer();
+    assert_eq!(ended(), (1, 0));
+    assert_eq!(leader.other_questions.lock().len(), 1);
+}
+
+#[virtual_time::test]
 fn a_catch_up_stops_waiting_for_a_long_reply_when_its_transfer_stalls() {
     let (client, leader) = start_receiving_long_reply();
     let ended = catch_up(&client, 1);
