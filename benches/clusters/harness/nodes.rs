@@ -14,6 +14,8 @@ use super::system::{System, oarlock_program, redis_program, zookeeper_program};
 
 /// How long a new cluster may take to answer.
 const READY_WITHIN: Duration = Duration::from_secs(60);
+/// How long the replicas of a Redis primary may take to connect.
+const REPLICAS_WITHIN_MILLIS: u64 = 30_000;
 
 /// A running cluster. Dropping it kills the nodes and removes their directories.
 ///
@@ -67,6 +69,9 @@ impl Nodes {
         let mut nodes = Self { system, cluster, size, election_ports, proxy, wrapper };
         (0..size).for_each(|node| nodes.start_node(node));
         nodes.wait_until_ready();
+        if system == System::Redis && size > 1 {
+            nodes.wait_for_replicas();
+        }
         nodes
     }
 
@@ -201,6 +206,24 @@ impl Nodes {
         let answers =
             || probe.output().expect("`oarlock bench` starts").status.success().then_some(());
         assert!(polling.find(answers).is_some(), "{:?} does not answer", self.system);
+    }
+
+    /// Waits until all replicas of a Redis primary have completed their initial synchronisation.
+    fn wait_for_replicas(&self) {
+        let client = redis::Client::open(format!("redis://{}/", self.addr(0)));
+        let mut primary = client.and_then(|it| it.get_connection()).expect("the primary listens");
+
+        let replicas = self.size - 1;
+        let online = redis::cmd("WAIT")
+            .arg(replicas)
+            .arg(REPLICAS_WITHIN_MILLIS)
+            .query::<usize>(&mut primary);
+        assert_eq!(online.ok(), Some(replicas), "the replicas are connected");
+    }
+
+    /// The client address of Oarlock's leader, or of the Redis primary.
+    pub(crate) fn leader_addr(&self) -> String {
+        self.addr(if self.system == System::Redis { 0 } else { self.leader() })
     }
 
     /// The addresses to which clients can connect. That is every node's client address, except for

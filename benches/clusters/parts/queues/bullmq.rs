@@ -1,5 +1,8 @@
-//! The jobs that BullMQ completes on three nodes, compared with one Redis with `appendfsync always`.
+//! The jobs that BullMQ completes on three nodes, compared with a Redis primary that has two
+//! replicas, and with a single Redis. All servers sync every write, and the primary does not wait
+//! for its replicas.
 
+use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -21,16 +24,19 @@ pub(crate) fn beside_redis(plan: &Plan) -> String {
             .to_owned();
     }
     let oarlock = Nodes::start(System::Oarlock, 3, &plan.dir);
-    let redis = Nodes::start(System::Redis, 1, &plan.dir);
-
-    let addrs = [oarlock.addr(oarlock.leader()), redis.addr(0)];
     let jobs = if plan.is_test { TEST_JOBS } else { JOBS };
-    let rates = compare(plan, addrs, |addr| run(addr, jobs, false)[0]);
     let other = System::Redis.version().unwrap_or_default();
-    format!(
-        "| three nodes, jobs per second | one {other} | ratio |\n|---|---|---|\n\
-         | {rates} |\n"
-    )
+
+    let mut table = "| compared with | three nodes, jobs per second | the other | ratio |\n\
+                     |---|---|---|---|\n"
+        .to_owned();
+    for (size, name) in [(3, format!("{other} with two replicas")), (1, format!("one {other}"))] {
+        let redis = Nodes::start(System::Redis, size, &plan.dir);
+        let addrs = [oarlock.leader_addr(), redis.leader_addr()];
+        let rates = compare(plan, addrs, |addr| run(addr, jobs, false)[0]);
+        _ = writeln!(table, "| {name} | {rates} |");
+    }
+    table
 }
 
 pub(crate) fn is_installed() -> bool {

@@ -24,9 +24,6 @@ return redis.call('rpop', KEYS[1] .. 'wait')";
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/beside-redis.svg");
 
-/// How long the replicas may take to connect to their primary, in milliseconds.
-const REPLICAS_WITHIN: u64 = 30_000;
-
 /// How the commands of one row are sent.
 enum Sender {
     Benchmark(Load),
@@ -43,11 +40,7 @@ pub(crate) fn beside_redis(plan: &Plan) -> String {
     let shapes =
         [(System::Redis, 1), (System::Oarlock, 1), (System::Redis, 3), (System::Oarlock, 3)];
     let systems = shapes.map(|(system, size)| Nodes::start(system, size, &plan.dir));
-    let addrs = systems
-        .each_ref()
-        .map(|it| it.addr(if it.system == System::Redis { 0 } else { it.leader() }));
-    let replicas = redis::cmd("WAIT").arg(2).arg(REPLICAS_WITHIN).query(&mut connect(&addrs[2]));
-    assert_eq!(replicas.ok(), Some(2), "the replicas are connected");
+    let addrs = systems.each_ref().map(Nodes::leader_addr);
     let [hash, ..] = addrs.each_ref().map(|addr| load_script(addr));
 
     let [ours, theirs] =
