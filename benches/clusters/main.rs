@@ -17,6 +17,7 @@ mod document;
 mod harness;
 mod parts;
 mod plan;
+mod timeline;
 
 use std::path::PathBuf;
 
@@ -31,6 +32,7 @@ const PARTS: &[Part] = &[
     ("redis", parts::queues::rates::beside_redis),
     ("instructions", parts::queues::instructions::beside_redis),
     ("bullmq", parts::queues::bullmq::beside_redis),
+    ("latency", parts::latency::over_time),
     ("groups", parts::groups::migration::tables),
     ("groups/puts", parts::groups::puts::four_against_one),
     ("placement/machines", parts::groups::machines::busiest_node),

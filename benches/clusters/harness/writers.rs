@@ -13,7 +13,7 @@ use super::nodes::Nodes;
 use crate::plan::Plan;
 
 pub(crate) const CLIENTS: usize = 64;
-const VALUE_BYTES: usize = 256;
+pub(crate) const VALUE_BYTES: usize = 256;
 /// How many puts a client with pipelines has in flight.
 pub(crate) const DEPTH: u32 = 32;
 /// How many commands go into one pipeline that fills a store.

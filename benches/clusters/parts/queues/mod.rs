@@ -4,7 +4,7 @@ pub(crate) mod bullmq;
 pub(crate) mod instructions;
 pub(crate) mod rates;
 mod redis_benchmark;
-mod turns;
+pub(super) mod turns;
 
 use redis::Connection;
 

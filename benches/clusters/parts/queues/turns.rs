@@ -4,7 +4,7 @@ use crate::document::{grouped, median};
 use crate::plan::Plan;
 
 /// A fifth of the plan's rounds, which is three by default.
-pub(super) fn rounds(plan: &Plan) -> usize {
+pub(crate) fn rounds(plan: &Plan) -> usize {
     plan.rounds.div_ceil(5)
 }
 
