@@ -30,7 +30,8 @@ const INLINE_LEN_MAX: usize = 128 << 10;
 /// The maximum number of writes that a sender makes itself, including those for frames that other threads queue
 /// meanwhile.
 const SEND_ROUNDS: usize = 4;
-/// A server reads no more requests of a connection while this many bytes of replies are unsent.
+/// A server reads no more requests of a connection while this many bytes of replies are unsent, unless it has called
+/// [`Outgoing::allow_full_backlog`].
 const BACKLOG_LEN_MAX: usize = 4 << 20;
 
 /// The maximum spare capacity that the queue gets when it grows.
@@ -69,6 +70,8 @@ struct State {
     /// The number of unsent bytes that do not count toward `unsent_max`. It is the length of a queued frame that
     /// exceeds `MAX_BYTES`, or else 0. Without this exemption, that one frame could make all later sends fail.
     exempt: usize,
+    /// See [`Outgoing::allow_full_backlog`].
+    allows_full_backlog: bool,
     /// Set while a very large frame is unsent. It makes memory-intensive commands wait until the frame's memory is
     /// freed (see `oarlock_sync::large_work`).
     transfer: Option<Transfer>,
@@ -78,6 +81,18 @@ struct State {
     /// Whether that thread is still running and will check for work again.
     has_writer: bool,
     closed: bool,
+}
+
+impl State {
+    /// Whether further frames are refused under the limit `unsent_max`.
+    fn is_full(&self, unsent_max: usize) -> bool {
+        self.unsent.saturating_sub(self.exempt) >= unsent_max
+    }
+
+    /// Whether the server may read more requests.
+    fn has_room(&self, unsent_max: usize) -> bool {
+        self.unsent <= BACKLOG_LEN_MAX || (self.allows_full_backlog && !self.is_full(unsent_max))
+    }
 }
 
 impl Outgoing {
@@ -95,6 +110,7 @@ impl Outgoing {
             unsent: 0,
             charge: Charge::default(),
             exempt: 0,
+            allows_full_backlog: false,
             transfer: None,
             writer: None,
             has_writer: false,
@@ -114,6 +130,14 @@ impl Outgoing {
     /// Reports the memory of the frames to `meter`. Nothing may have been sent yet.
     pub(crate) fn set_meter(&self, meter: Option<MemoryMeter>) {
         self.state.lock().charge = Charge::new(meter);
+    }
+
+    /// Lets the server read requests beyond [`BACKLOG_LEN_MAX`], until the connection refuses further replies.
+    ///
+    /// Reading must still pause then. Each refused reply is replaced by a "no reply" frame, which ignores the limit, so
+    /// those frames would otherwise accumulate without bound.
+    pub(crate) fn allow_full_backlog(&self) {
+        self.state.lock().allows_full_backlog = true;
     }
 
     /// The socket, to read from.
@@ -137,7 +161,7 @@ impl Outgoing {
         if state.unsent < self.unsent_max {
             state.exempt = if frame.len() > MAX_BYTES { frame.len() } else { 0 };
         }
-        if state.closed || state.unsent.saturating_sub(state.exempt) >= unsent_max {
+        if state.closed || state.is_full(unsent_max) {
             return false;
         }
 
@@ -168,16 +192,15 @@ impl Outgoing {
         Some(Cork { out: self, buffer: Some(buffer) })
     }
 
-    /// Whether the unsent bytes are within [`BACKLOG_LEN_MAX`].
+    /// Whether the backlog of unsent bytes is small enough for the server to read more requests.
     pub(crate) fn has_room(&self) -> bool {
-        self.state.lock().unsent <= BACKLOG_LEN_MAX
+        self.state.lock().has_room(self.unsent_max)
     }
 
-    /// Waits until the unsent bytes are within [`BACKLOG_LEN_MAX`]. Returns false if the connection
-    /// is closed.
+    /// Waits until [`Outgoing::has_room`] is true. Returns false if the connection is closed.
     pub(crate) fn wait_for_room(&self) -> bool {
         let mut state = self.state.lock();
-        while !state.closed && state.unsent > BACKLOG_LEN_MAX {
+        while !state.closed && !state.has_room(self.unsent_max) {
             self.room.wait(&mut state);
         }
         !state.closed
@@ -258,7 +281,7 @@ impl Outgoing {
             let unsent = state.unsent;
             state.charge.set(unsent);
         }
-        if state.unsent <= BACKLOG_LEN_MAX {
+        if state.has_room(self.unsent_max) {
             self.room.notify_all();
         }
         Ok(())

@@ -143,6 +143,15 @@ fn serve_requests(
     // A peer's incoming calls are not metered. Most of their bytes are Raft's, which has its own limits.
     let peer = (hello.role == Role::Peer).then_some(hello.initiator.node_id);
     out.set_meter(if peer.is_some() { service.peer_reply_meter() } else { meter.clone() });
+
+    // A peer's urgent connection carries the heartbeats of the Raft groups that the peer leads. If reading paused for
+    // one long reply on a slow link, this node would lose those leaders. The replies to the heartbeats do wait behind
+    // the long reply, but the peer sees its bytes arrive, and so counts this node as responsive.
+    let carries_heartbeats = hello.role == Role::Peer && hello.lane == Lane::Urgent;
+    if carries_heartbeats {
+        out.allow_full_backlog();
+    }
+
     let mut unknown_logged = false;
     let caller = match hello.role {
         _ if *is_guest => Remote::Guest,
@@ -158,8 +167,7 @@ fn serve_requests(
             out.send(silence::receipt());
         }
         if let Some(watch) = watch
-            && hello.role == Role::Peer
-            && hello.lane == Lane::Urgent
+            && carries_heartbeats
         {
             service.on_transfer_from(hello.initiator.node_id, watch.initiator_time());
         }
