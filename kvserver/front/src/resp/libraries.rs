@@ -84,35 +84,6 @@ const NEEDS: &[(Need, &[NamePrefix])] = &[
 /// A message on this channel makes StackExchange.Redis ask all nodes for their roles.
 pub(super) const ROLE_CHANGE_CHANNEL: &[u8] = b"__Booksleeve_MasterChanged";
 
-/// Tests whether a row applies to a key or channel name.
-type KeyTest = fn(&[u8]) -> bool;
-
-/// The write commands by which RQ and Celery workers are recognised. These workers exit when they
-/// get an error reply, so the node disconnects them instead.
-///
-/// After reconnecting, a worker repeats the command. That is acceptable for the commands listed
-/// here: none of them enqueues a job twice, and a worker that got an error instead would go on to
-/// fetch the next job too.
-const WRITES_OF_WORKERS: &[(&[&str], KeyTest)] = &[
-    // RQ fetches a job.
-    (&["blmove", "lmove", "lpop"], |key| key.starts_with(b"rq:queue:")),
-    // RQ records the states of jobs and workers.
-    (&["del", "expire", "hdel", "hmset", "hset", "lrem", "persist", "sadd", "set"], is_rq_key),
-    (&["srem", "zrem", "zremrangebyscore"], is_rq_key),
-    (&["zadd"], |key| is_rq_key(key) && !key.starts_with(b"rq:scheduled:")),
-    (&["hincrby", "hincrbyfloat"], |key| key.starts_with(b"rq:worker:")),
-    (&["xadd"], |key| key.starts_with(b"rq:results:")),
-    (&["evalsha"], |key| key.starts_with(b"rq:scheduler-lock:")),
-    // Celery fetches a job. These two bytes stand between the name of a queue and a priority.
-    (&["brpop"], |key| contains(key, b"\x06\x16")),
-    // Celery records the jobs in progress, its queues and its events. It may put a prefix before these names.
-    (&["hset", "hdel"], |key| key.ends_with(b"unacked")),
-    (&["zadd", "zrem"], |key| key.ends_with(b"unacked_index")),
-    (&["set", "evalsha"], |key| key.ends_with(b"unacked_mutex")),
-    (&["sadd", "srem"], |key| contains(key, b"_kombu.binding.")),
-    (&["publish"], |key| contains(key, b".celeryev/")),
-];
-
 impl Need {
     /// Whether this special case applies to a client with this `library` name and `connection`
     /// name.
@@ -132,10 +103,43 @@ pub(super) fn names_key_of_worker<H>(command: &Spec<H>, arguments: &[Bytes]) -> 
     is_rq_key(identifying_key(command, arguments))
 }
 
-/// Whether `command` is one of the [`WRITES_OF_WORKERS`].
+/// Whether `command` is one of the writes by which RQ and Celery workers are recognised. These workers exit when they
+/// get an error reply, so the node disconnects them instead.
+///
+/// After reconnecting, a worker repeats the command. That is acceptable for these commands: none of them enqueues a job
+/// twice, and a worker that got an error instead would go on to fetch the next job too.
 pub(super) fn is_write_of_worker<H>(command: &Spec<H>, arguments: &[Bytes]) -> bool {
     let key = identifying_key(command, arguments);
-    WRITES_OF_WORKERS.iter().any(|(names, is_meant)| names.contains(&command.name) && is_meant(key))
+    is_write_of_rq(command.name, key) || is_write_of_celery(command.name, key)
+}
+
+fn is_write_of_rq(command: &str, key: &[u8]) -> bool {
+    match command {
+        // RQ fetches a job.
+        "blmove" | "lmove" | "lpop" => key.starts_with(b"rq:queue:"),
+        // RQ records the states of jobs and workers.
+        "del" | "expire" | "hdel" | "hmset" | "hset" | "lrem" | "persist" | "sadd" | "set"
+        | "srem" | "zrem" | "zremrangebyscore" => is_rq_key(key),
+        "zadd" => is_rq_key(key) && !key.starts_with(b"rq:scheduled:"),
+        "hincrby" | "hincrbyfloat" => key.starts_with(b"rq:worker:"),
+        "xadd" => key.starts_with(b"rq:results:"),
+        "evalsha" => key.starts_with(b"rq:scheduler-lock:"),
+        _ => false,
+    }
+}
+
+fn is_write_of_celery(command: &str, key: &[u8]) -> bool {
+    match command {
+        // Celery fetches a job. These two bytes stand between the name of a queue and a priority.
+        "brpop" => contains(key, b"\x06\x16"),
+        // Celery records the jobs in progress, its queues and its events. It may put a prefix before these names.
+        "hset" | "hdel" => key.ends_with(b"unacked"),
+        "zadd" | "zrem" => key.ends_with(b"unacked_index"),
+        "set" | "evalsha" => key.ends_with(b"unacked_mutex"),
+        "sadd" | "srem" => contains(key, b"_kombu.binding."),
+        "publish" => contains(key, b".celeryev/"),
+        _ => false,
+    }
 }
 
 /// The key or channel by which a command is recognised as a worker's.
