@@ -1,6 +1,7 @@
 //! Waits for many sockets at once with `epoll`. Other threads end the wait through an `eventfd`.
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
@@ -104,19 +105,21 @@ impl Poller {
         let timeout = deadline.map(|at| at.saturating_duration_since(Instant::now()));
         let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout.min(WAIT_MAX)).ok());
 
-        let mut events: Vec<Event> = Vec::with_capacity(EVENTS_MAX);
-        let room = rustix::buffer::spare_capacity(&mut events);
-        match epoll::wait(&self.epoll, room, timeout.as_ref()) {
-            Ok(_) | Err(Errno::INTR) => {}
+        let mut buffer = [MaybeUninit::<Event>::uninit(); EVENTS_MAX];
+        let events = match epoll::wait(&self.epoll, &mut buffer, timeout.as_ref()) {
+            Ok((events, _)) => events,
+            Err(Errno::INTR) => return Ok(Vec::new()),
             Err(error) => return Err(error.into()),
-        }
+        };
 
-        let ready = events.into_iter().map(|Event { flags, data }| Ready {
+        let ready_of = |&Event { flags, data }: &Event| Ready {
             token: data.u64(),
             is_readable: flags.contains(EventFlags::IN),
             has_ended: flags.contains(EventFlags::RDHUP),
             is_gone: flags.intersects(EventFlags::HUP | EventFlags::ERR),
-        });
-        Ok(ready.filter(|ready| ready.token != WAKE_TOKEN).collect())
+        };
+        let mut ready: Vec<Ready> = events.iter().map(ready_of).collect();
+        ready.retain(|it| it.token != WAKE_TOKEN);
+        Ok(ready)
     }
 }
