@@ -13,8 +13,9 @@ pub(in crate::resp) struct Positions(Option<Box<Ranges>>);
 
 impl FromIterator<Range<usize>> for Positions {
     fn from_iter<I: IntoIterator<Item = Range<usize>>>(ranges: I) -> Self {
-        let ranges: Ranges = ranges.into_iter().collect();
-        Self((!ranges.is_empty()).then(|| Box::new(ranges)))
+        let mut ranges = ranges.into_iter().peekable();
+        let has_any = ranges.peek().is_some();
+        Self(has_any.then(|| Box::new(ranges.collect())))
     }
 }
 
