@@ -1,5 +1,6 @@
 //! A pipeline's bookkeeping for the transactions among its commands.
 
+use std::mem;
 use std::ops::Range;
 
 use oarlock_keyspace::commands::CommandError;
@@ -64,10 +65,11 @@ impl Transactions {
     /// Takes the transactions among the first `ops` operations, which leave the pipeline.
     pub(super) fn take_first(&mut self, ops: usize) -> Vec<Joined> {
         let count = self.joined.partition_point(|it| it.positions.start < ops);
-        for Joined { positions, .. } in &mut self.joined[count..] {
+        let mut later = self.joined.split_off(count);
+        for Joined { positions, .. } in &mut later {
             *positions = positions.start - ops..positions.end - ops;
         }
-        self.joined.drain(..count).collect()
+        mem::replace(&mut self.joined, later)
     }
 }
 
