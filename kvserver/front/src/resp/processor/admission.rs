@@ -64,13 +64,14 @@ impl UserCheck {
 
         let store = &context.front.store;
         let is_doubtful = !is_current && (context.reaches_store(command) || store.has_leader());
-        let gives_password = credentials_in(command, arguments).is_some() && store.may_lag();
+        let credentials = credentials_in(command, arguments);
+        let gives_password = credentials.is_some() && store.may_lag();
         let needs_read = is_doubtful
             || (gives_password && store.has_leader())
             || matches!(checked, Some(Err(_)))
             || (checked.is_none() && context.state.client.certificate_name().is_some())
             || (checked.is_some() && (acl::shows_users(command) || reveals_data(command)))
-            || context.is_failing_login(command, arguments);
+            || credentials.is_some_and(|(name, password)| context.is_failing_login(name, password));
         let follows_change = self.changes_users && !context.pipeline.commands.is_empty();
         if follows_change || (needs_read && !self.has_tried(context.parser)) {
             return Err(NotAdmitted::Yet);
@@ -126,11 +127,11 @@ impl UserCheck {
 
         // The ACL could not be read, so report that error instead of a failed login. The leader
         // might have accepted this password, and clients give up after `WRONGPASS`.
-        let (name, _) = credentials_in(command, arguments)?;
+        let (name, password) = credentials_in(command, arguments)?;
         let users = &context.front.users;
         let has_only_own = users.own_password().is_some() && users.stored().is_empty();
         let is_sure = has_only_own && name == DEFAULT_USER.as_bytes();
-        (!is_sure && context.is_failing_login(command, arguments)).then_some(error)
+        (!is_sure && context.is_failing_login(name, password)).then_some(error)
     }
 
     /// Starts a read of the ACL from the leader. Its result will be valid for the commands in the
@@ -233,11 +234,9 @@ impl ClientContext<'_> {
         }
     }
 
-    fn is_failing_login(&self, command: &Command, arguments: &[Bytes]) -> bool {
-        credentials_in(command, arguments).is_some_and(|(name, password)| {
-            let login = self.front.users.log_in(name, Proof::Password(PasswordHash::of(password)));
-            login.is_none_or(|login| login.user.passwords().is_none())
-        })
+    fn is_failing_login(&self, name: &[u8], password: &[u8]) -> bool {
+        let login = self.front.users.log_in(name, Proof::Password(PasswordHash::of(password)));
+        login.is_none_or(|login| login.user.passwords().is_none())
     }
 
     fn is_in_rejected_pipeline(&self) -> bool {
