@@ -170,9 +170,9 @@ impl EventLoop {
             for (token, result) in batch.answers_by_connection() {
                 if !self.sockets.contains_key(&token) {
                     self.deliveries.on_answers_without_connection(token, result, self.driver.now);
+                    self.kills_of_closed.remove(&token);
                 }
                 self.driver.memory.end_request(token);
-                self.kills_of_closed.remove(&token);
                 self.drive(token, |driver, socket| driver.on_answers(token, socket, result, took));
             }
             stages::answered(batch.write);
