@@ -218,6 +218,9 @@ impl ClientState {
     pub(in crate::resp) fn new(client: Arc<Client>, front: &FrontEnd) -> Self {
         let resends_at_switch = client.needs(Need::WritesWithheldAtSwitch);
         let queue_history = QueueHistory::new(&front.client_hosts, &client.addr);
+        // Read before the settings, so that a concurrent change makes `review_limits` read them again.
+        let settings_changes = front.store.settings_changes();
+        let settings = front.store.settings();
         let mut state = Self {
             client,
             protocol: Protocol::Resp2,
@@ -243,10 +246,10 @@ impl ClientState {
             password_check: None,
             expects_data: false,
             is_closing: false,
-            settings_changes: front.store.settings_changes(),
+            settings_changes,
             limits: front.store.size_limits(),
-            latency_threshold: front.store.settings().latency_threshold(),
-            has_eviction_policy: front.store.settings().evicts(true),
+            latency_threshold: settings.latency_threshold(),
+            has_eviction_policy: settings.evicts(true),
         };
         state.set_login(front.users.log_in_without_password(state.client.certificate_name()));
         state
@@ -259,8 +262,9 @@ impl ClientState {
         if has_changed {
             self.is_reserve_user = None;
             self.limits = front.store.size_limits();
-            self.latency_threshold = front.store.settings().latency_threshold();
-            self.has_eviction_policy = front.store.settings().evicts(true);
+            let settings = front.store.settings();
+            self.latency_threshold = settings.latency_threshold();
+            self.has_eviction_policy = settings.evicts(true);
         }
         has_changed
     }
