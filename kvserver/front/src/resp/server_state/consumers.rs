@@ -25,7 +25,7 @@ const ROLE_DURATION: Duration = Duration::from_secs(60);
 
 /// The hosts that have connections to one front end, by IP address.
 #[derive(Debug, Default)]
-pub(in crate::resp) struct ClientHosts(Mutex<BTreeMap<String, Host>>);
+pub(in crate::resp) struct ClientHosts(Mutex<BTreeMap<Arc<str>, Host>>);
 
 #[derive(Debug, Default)]
 struct Host {
@@ -39,7 +39,7 @@ struct Host {
 #[derive(Debug)]
 pub(in crate::resp) struct QueueHistory {
     hosts: Arc<ClientHosts>,
-    host: String,
+    host: Arc<str>,
     consumers_of_host: Arc<AtomicUsize>,
     /// `Some` once the connection has taken elements. It is then counted in `consumers_of_host`.
     consumes_until: Option<Instant>,
@@ -49,9 +49,9 @@ pub(in crate::resp) struct QueueHistory {
 impl QueueHistory {
     /// The history of a new connection from `addr`, which has the form `host:port`.
     pub(in crate::resp) fn new(hosts: &Arc<ClientHosts>, addr: &str) -> Self {
-        let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host).to_owned();
+        let host: Arc<str> = addr.rsplit_once(':').map_or(addr, |(host, _)| host).into();
         let mut by_address = hosts.0.lock();
-        let entry = by_address.entry(host.clone()).or_default();
+        let entry = by_address.entry(Arc::clone(&host)).or_default();
         entry.connections += 1;
         Self {
             hosts: Arc::clone(hosts),
