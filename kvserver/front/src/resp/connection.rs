@@ -187,9 +187,10 @@ pub(super) struct InputState {
 }
 
 impl ClientSocket {
-    /// A new connection, which has arrived `now`.
+    /// A new connection from `addr`, which has arrived `now`.
     pub(super) fn new(
         stream: ClientStream,
+        addr: String,
         is_over_limit: bool,
         address_kind: AddressKind,
         now: Instant,
@@ -200,7 +201,7 @@ impl ClientSocket {
         let interest = Interest { read: true, ..Interest::default() };
         Ok(Self {
             phase: Phase::Detecting { is_over_limit },
-            addr: addr_of(&stream),
+            addr,
             stream,
             tls: None,
             arrival: Arrival { address_kind, at: now, login_deadline: None },

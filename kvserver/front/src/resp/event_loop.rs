@@ -317,11 +317,12 @@ impl EventLoop {
         let token = self.next_token;
         self.next_token += 1;
         let addr = addr_of(&stream);
-        let added = ClientSocket::new(stream, is_over_limit, address_kind, self.driver.now)
-            .and_then(|socket| {
-                self.events.poller.add(&socket.stream, token, socket.registered.interest)?;
-                Ok(socket)
-            });
+        let added =
+            ClientSocket::new(stream, addr.clone(), is_over_limit, address_kind, self.driver.now)
+                .and_then(|socket| {
+                    self.events.poller.add(&socket.stream, token, socket.registered.interest)?;
+                    Ok(socket)
+                });
 
         match added {
             Ok(mut socket) if self.shutdown_deadline.is_none() => {

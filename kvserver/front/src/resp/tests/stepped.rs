@@ -20,7 +20,9 @@ pub(super) fn socket_pair() -> (TcpStream, ClientSocket) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let (stream, _) = listener.accept().unwrap();
-    (client, ClientSocket::new(stream.into(), false, AddressKind::Open, Instant::now()).unwrap())
+    let addr = stream.peer_addr().unwrap().to_string();
+    let socket = ClientSocket::new(stream.into(), addr, false, AddressKind::Open, Instant::now());
+    (client, socket.unwrap())
 }
 
 /// Waits for the kernel to pass a packet from one end to the other.
