@@ -273,6 +273,7 @@ const CASES: &[&str] = &[
     "call('xgroup', 'setid', 'stream', 'new', '$') call('xtrim', 'stream', 'maxlen', '0', 'acked')",
     "call('xreadgroup', 'group', 'all', 'c', 'count', '1', 'claim', '999999', 'streams', 'stream', '>')",
     "call('xreadgroup', 'group', 'all', 'c', 'count', '100', 'claim', '0', 'streams', 'stream', '>')",
+    "call('xreadgroup', 'group', 'new', 'c', 'count', '100', 'claim', '999999', 'streams', 'stream', '>')",
     "call('xsetid', 'stream', 200000 + round)",
     "call('xlen', 'stream')",
     "call('xrange', 'stream', '-', '+', 'count', '1000')",

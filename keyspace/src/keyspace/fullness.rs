@@ -172,6 +172,12 @@ impl Keyspace {
         }
     }
 
+    /// Whether the store was full when its latest write began. Unlike [`exceeded_limit`](Self::exceeded_limit), this is
+    /// also available to a read.
+    pub(crate) fn was_full(&self) -> bool {
+        self.number_in(FULL_SINCE).is_some()
+    }
+
     /// Whether the store has either limit.
     pub(crate) fn is_limited(&self) -> bool {
         self.settings.maxmemory() > 0 || self.tree.counted()[DISK_LIMIT].records > 0

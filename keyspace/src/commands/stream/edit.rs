@@ -323,6 +323,10 @@ fn xsetid(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         return too_small("entries_added", "the target stream length");
     }
 
+    if last_id < stream.body.history.last_id && context.data.rules().has_stream_options_of_redis_8 {
+        stream.remove_idle_indexes()?;
+    }
+
     let history = &mut stream.body.history;
     history.last_id = last_id;
     if let Some(added) = entries_added {

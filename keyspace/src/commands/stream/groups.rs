@@ -6,18 +6,22 @@
 //!
 //! ```text
 //! key                     value
-//! 0 name                  a group: its number, last id, entries read
+//! 0 name                  a group: its number, last id, entries read, watermark
 //! group 'c' name          a consumer: its number, seen time, active time
 //! group 'n' consumer      the consumer's name
 //! group 'o' consumer id   nothing: the consumer owns this pending entry
 //! group 'p' id            a pending entry: its consumer, delivery time, delivery count
+//! group 't' time id       nothing: the idle index has this pending entry, with its delivery time
 //! ```
 //!
 //! Numbers are encoded as varints. An optional number comes last in its value, and is omitted if it is absent. No
 //! varint is a prefix of another, so all keys that begin with the same group's number are adjacent in the tree. The
 //! same holds for the keys of one consumer's pending entries.
+//!
+//! Only a group that has been read with `CLAIM` has a watermark and an idle index (see the module `idle`), so neither
+//! exists below feature level 5. The time in a key takes 8 big-endian bytes. The watermark is an id of 16 bytes, which
+//! is longer than any varint, so the length of a group's value shows whether it is present.
 
-use std::collections::BinaryHeap;
 use std::ops::{Range, RangeInclusive};
 
 use smallvec::SmallVec;
@@ -41,6 +45,7 @@ const CONSUMERS: u8 = b'c';
 const NAMES: u8 = b'n';
 const OWNED: u8 = b'o';
 const PENDING: u8 = b'p';
+const IDLE_INDEX: u8 = b't';
 
 /// A copy of a consumer group's own fields. Changes take effect when it is
 /// [put](Stream::put_group).
@@ -52,6 +57,8 @@ pub(crate) struct ConsumerGroup<'n> {
     pub(crate) last_id: StreamId,
     /// How many of all entries ever added have been delivered, if that is known.
     pub(crate) entries_read: Option<u64>,
+    /// The idle index covers the pending entries up to this id. `None` if the group has no such index.
+    pub(super) watermark: Option<StreamId>,
 }
 
 /// A copy of a consumer's own fields. Changes take effect when it is [put](Stream::put_consumer).
@@ -83,7 +90,16 @@ impl<'n> ConsumerGroup<'n> {
     fn decode(name: &'n [u8], mut value: &[u8]) -> Self {
         let number = take_varint(&mut value);
         let last_id = StreamId::take(&mut value);
-        Self { name, number, last_id, entries_read: take_optional(value) }
+        let (rest, watermark) = match value.split_last_chunk() {
+            Some((rest, id)) => (rest, Some(StreamId::from_bytes(*id))),
+            None => (value, None),
+        };
+        Self { name, number, last_id, entries_read: take_optional(rest), watermark }
+    }
+
+    /// Whether the idle index covers `id`, and must therefore follow each change to that pending entry.
+    pub(super) fn indexes(&self, id: StreamId) -> bool {
+        self.watermark.is_some_and(|watermark| id <= watermark)
     }
 
     /// Builds a tree key that belongs to this group. It consists of the group's number, the `tag`, the number of the
@@ -102,6 +118,16 @@ impl<'n> ConsumerGroup<'n> {
 
     fn owned_key(&self, pending: Pending) -> Buffer {
         self.key(OWNED, Some(pending.owner), &pending.id.to_bytes())
+    }
+
+    pub(super) fn idle_prefix(&self) -> Buffer {
+        self.key(IDLE_INDEX, None, &[])
+    }
+
+    pub(super) fn idle_key(&self, pending: Pending) -> Buffer {
+        let mut key = self.key(IDLE_INDEX, None, &pending.delivered_millis.to_be_bytes());
+        key.extend_from_slice(&pending.id.to_bytes());
+        key
     }
 }
 
@@ -153,9 +179,9 @@ impl<'a> Stream<'a> {
     pub(super) fn unnamed_groups(&self) -> Result<Vec<ConsumerGroup<'static>>, OpError> {
         let mut groups = Vec::new();
         for group in self.groups()? {
-            let ConsumerGroup { number, last_id, entries_read, .. } = group?;
+            let ConsumerGroup { number, last_id, entries_read, watermark, .. } = group?;
             self.chunks.budget().charge(Work::NewElement { len: sizes::CONSUMER_GROUP_BYTES })?;
-            groups.push(ConsumerGroup { name: &[], number, last_id, entries_read });
+            groups.push(ConsumerGroup { name: &[], number, last_id, entries_read, watermark });
         }
         Ok(groups)
     }
@@ -167,7 +193,8 @@ impl<'a> Stream<'a> {
         last_id: StreamId,
         entries_read: Option<u64>,
     ) -> Result<ConsumerGroup<'n>, OpError> {
-        let group = ConsumerGroup { name, number: self.next_number(), last_id, entries_read };
+        let number = self.next_number();
+        let group = ConsumerGroup { name, number, last_id, entries_read, watermark: None };
         self.put_group(&group)?;
         Ok(group)
     }
@@ -176,6 +203,7 @@ impl<'a> Stream<'a> {
         let mut value = varints([group.number]);
         group.last_id.write(&mut value);
         value.extend(varints(group.entries_read));
+        value.extend(group.watermark.into_iter().flat_map(StreamId::to_bytes));
         self.put(&group_key(group.name), &value)
     }
 
@@ -261,6 +289,11 @@ impl Stream<'_> {
         }
 
         for id in &ids {
+            if group.indexes(*id)
+                && let Some(pending) = self.pending(group, *id)?
+            {
+                self.remove(&group.idle_key(pending))?;
+            }
             self.remove(&group.pending_key(*id))?;
         }
         self.remove_with_prefix(&owned_prefix)?;
@@ -331,45 +364,6 @@ impl Stream<'_> {
         self.pending_in(group, owner, StreamId::MIN..=StreamId::MAX)
     }
 
-    /// The `count` pending entries that have been idle for the longest, in the order of their delivery times. Entries
-    /// that were deleted from the stream, or for which `is_wanted` is false, are skipped.
-    ///
-    /// Pending entries are sorted only by id, so this reads all of them. An index by time would avoid that, but every
-    /// delivery and acknowledgement would have to update it, also in groups that never claim entries this way.
-    pub(super) fn longest_idle(
-        &self,
-        group: &ConsumerGroup<'_>,
-        count: usize,
-        is_wanted: impl Fn(Pending) -> bool,
-    ) -> Result<Vec<Pending>, OpError> {
-        let budget = self.chunks.budget();
-
-        // A trimmed entry stays pending, and nothing claims it. A capped stream can therefore collect any number of
-        // them, so the search starts after them.
-        let Some(first) = self.first_entry()? else { return Ok(Vec::new()) };
-
-        // The top of the heap is the most recently delivered of the entries that have been chosen so far.
-        let mut chosen = BinaryHeap::new();
-        for pending in self.pending_in(group, None, first.id..=StreamId::MAX)? {
-            let pending = pending?;
-            let is_full = chosen.len() >= count;
-            let is_too_recent = is_full && chosen.peek().is_none_or(|latest| pending > *latest);
-            if is_too_recent || !is_wanted(pending) || self.entry(pending.id)?.is_none() {
-                continue;
-            }
-
-            if is_full {
-                chosen.pop();
-            } else {
-                budget.charge(Work::NewElement { len: sizes::PENDING_BYTES })?;
-            }
-            chosen.push(pending);
-        }
-
-        budget.charge(Work::Sort { count: chosen.len(), len: 0 })?;
-        Ok(chosen.into_sorted_vec())
-    }
-
     /// Makes an entry pending, or changes it. Its owner must be a consumer of the group.
     pub(crate) fn put_pending(
         &mut self,
@@ -382,6 +376,13 @@ impl Stream<'_> {
                 self.remove(&group.owned_key(old))?;
             }
             self.put(&group.owned_key(pending), &[])?;
+        }
+
+        if group.indexes(pending.id) {
+            if let Some(old) = old {
+                self.remove(&group.idle_key(old))?;
+            }
+            self.put(&group.idle_key(pending), &[])?;
         }
 
         let value = varints([pending.owner, pending.delivered_millis, pending.delivery_count]);
@@ -397,6 +398,9 @@ impl Stream<'_> {
         let Some(pending) = self.pending(group, id)? else { return Ok(false) };
         self.remove(&group.pending_key(id))?;
         self.remove(&group.owned_key(pending))?;
+        if group.indexes(id) {
+            self.remove(&group.idle_key(pending))?;
+        }
         Ok(true)
     }
 }
@@ -413,7 +417,7 @@ impl Stream<'_> {
         self.body.groups.get(&self.chunks, key)
     }
 
-    fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), OpError> {
+    pub(super) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), OpError> {
         self.charge_search(key)?;
         self.body.groups.insert(&mut self.chunks, Element { key, value }).map(drop)
     }
@@ -423,7 +427,7 @@ impl Stream<'_> {
         self.body.groups.remove(&mut self.chunks, key).map(drop)
     }
 
-    fn remove_with_prefix(&mut self, prefix: &[u8]) -> Result<(), OpError> {
+    pub(super) fn remove_with_prefix(&mut self, prefix: &[u8]) -> Result<(), OpError> {
         let ranks = self.ranks_with_prefix(prefix)?;
         self.body.groups.remove_range(&mut self.chunks, ranks)
     }
@@ -432,7 +436,7 @@ impl Stream<'_> {
     ///
     /// The end of the range is found by incrementing the last byte of the prefix. That cannot overflow, because a
     /// prefix ends with a tag or a varint, whose last byte is below 128.
-    fn ranks_with_prefix(&self, prefix: &[u8]) -> Result<Range<usize>, OpError> {
+    pub(super) fn ranks_with_prefix(&self, prefix: &[u8]) -> Result<Range<usize>, OpError> {
         let mut after = Buffer::from_slice(prefix);
         after[prefix.len() - 1] += 1;
         self.ranks_between(prefix, &after)

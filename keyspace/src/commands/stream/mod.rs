@@ -5,6 +5,7 @@ pub(crate) mod delete;
 pub(crate) mod edit;
 pub(crate) mod groups;
 pub(crate) mod id;
+mod idle;
 pub(crate) mod info;
 pub(crate) mod lag;
 pub(crate) mod options;

@@ -7,6 +7,7 @@ use std::collections::btree_map::{BTreeMap, Entry};
 
 use super::groups::{Consumer, ConsumerGroup, Pending, no_such_key_or_group};
 use super::id::StreamId;
+use super::idle::{IdleEntries, may_build_index};
 use super::lag::StreamSummary;
 use super::portion::Portion;
 use super::request::{GROUP_ERROR_SUFFIX, Request, parse_pending_start, parse_read_id};
@@ -122,8 +123,12 @@ fn read_for_group<'r>(
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(place) => place.insert(open_charged(data, key)?.ok_or_else(missing)?),
         };
-        let group = stream.group(names.group)?.ok_or_else(missing)?;
+        let mut group = stream.group(names.group)?.ok_or_else(missing)?;
         let pending_start = parse_pending_start(id, data.rules())?;
+
+        if pending_start.is_none() && request.claim_idle_millis.is_some() && may_build_index(data) {
+            stream.build_idle_index(&mut group, request.keys.len())?;
+        }
 
         let (consumer, event) = stream.touch_consumer(&group, names.consumer, now_millis(data))?;
         events.extend(event.map(|event| (event, key)));
@@ -190,7 +195,9 @@ impl Reader<'_, '_> {
         let now_millis = self.consumer.seen_millis;
         let is_idle = |pending: Pending| pending.idle_millis(now_millis) >= idle_millis_min;
         let count = count.min(self.portion.len_max());
-        let idle = self.stream.longest_idle(&self.group, count, is_idle)?;
+        let IdleEntries { pending: idle, stale_ranks } =
+            self.stream.longest_idle(&self.group, count, is_idle)?;
+        self.stream.remove_stale_keys(stale_ranks)?;
 
         let budget = self.stream.chunks.budget();
         let mut claimed_count = 0;

@@ -395,7 +395,7 @@ fn the_cost_of_claim_does_not_grow_with_pending_entries_that_were_trimmed() {
 
     let data = store.data();
     let (stream, group) = Stream::open_group(&data, b"k", b"g").unwrap().unwrap();
-    assert_eq!(stream.longest_idle(&group, 9, |_| true).unwrap().len(), 1);
+    assert_eq!(stream.longest_idle(&group, 9, |_| true).unwrap().pending.len(), 1);
     let steps = data.budget.spent().steps;
     assert!(steps < TRIMMED, "{steps} steps");
 }

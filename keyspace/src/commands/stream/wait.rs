@@ -3,6 +3,7 @@
 
 use super::groups::no_such_key_or_group;
 use super::id::StreamId;
+use super::idle::may_build_index;
 use super::request::{GROUP_ERROR_SUFFIX, Request, parse_read_id};
 use super::value::{Stream, now_millis};
 use crate::commands::prelude::*;
@@ -14,6 +15,10 @@ const REFRESH_MILLIS: u64 = 5000;
 
 /// The shortest time between two probes for idle entries. Without it, `CLAIM 0` would probe continuously.
 const CLAIM_PROBE_MILLIS_MIN: u64 = 100;
+
+/// A probe cannot update the idle index. If it has to read more than this many pending entries that are unindexed or
+/// deleted, it lets the command run, which updates the index so that later probes need not read them again.
+const PROBED_PENDING_MAX: usize = 128;
 
 pub(super) const READ: Waiting = Waiting {
     parse: |arguments| wait_of("xread", arguments),
@@ -105,7 +110,15 @@ fn probe_group(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe>
             probe = Probe::Ready;
         }
         if probe == Probe::Empty && request.claim_idle_millis.is_some() {
-            let oldest = stream.longest_idle(&group, 1, |_| true)?.pop();
+            if may_build_index(data) && stream.unindexed_len(&group)? > PROBED_PENDING_MAX {
+                probe = Probe::Due;
+                continue;
+            }
+            let idle = stream.longest_idle(&group, 1, |_| true)?;
+            if idle.stale_len() > PROBED_PENDING_MAX {
+                probe = Probe::Due;
+            }
+            let oldest = idle.pending.first();
             idle_millis_max =
                 idle_millis_max.max(oldest.map(|it| it.idle_millis(now_millis(data))));
         }
