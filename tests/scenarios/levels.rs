@@ -8,6 +8,8 @@ use oarlock::storage::inspect::Salvage;
 use oarlock::{Entry, EntryId, codec};
 use serde_json::json;
 
+use crate::support::commands::{execute, query};
+use crate::support::gateway::Gateway;
 use crate::support::processes::{Nodes, Start, run_err, run_ok, wait_for};
 
 /// A wrapper command that starts a node with `--hold-level`, which keeps the cluster from raising
@@ -48,6 +50,44 @@ fn one_node_holds_back_the_feature_level_of_all_groups_until_its_hold_is_removed
     wait_for("both groups rise", || (nodes.full_status(1)?["group_levels"] == risen).then_some(()));
     wait_for("INFO has it", || info(&nodes, 1).contains("raft_level:5\r").then_some(()));
     assert_eq!(run_ok(&["get", "k", "--addr", &addr]), "v\n");
+}
+
+#[virtual_time::test]
+fn a_gateway_refuses_a_command_of_a_higher_level_only_until_the_level_has_risen() {
+    const XDELEX: &str = "XDELEX stream IDS 1 1-1";
+
+    let holding = ["sh", "-c", r#"exec "$0" "$@" --hold-level 4"#].map(str::to_owned).to_vec();
+    let start = Start { through: [Vec::new(), Vec::new(), holding], ..Start::default() };
+    let mut nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
+    let gateway = Gateway::to(&nodes, "");
+    let mut redis = gateway.redis();
+    execute(&mut redis, "XADD stream 1-1 field value");
+
+    let assert_is_refused = |redis: &mut redis::Connection, line: &str| {
+        let error = query::<()>(redis, line).unwrap_err().to_string();
+        assert!(error.contains("at level 4, not yet at 5"), "{line}: {error}");
+    };
+    for line in [XDELEX, "XTRIM stream MAXLEN 5 ACKED", "CONFIG SET reserve-users worker"] {
+        assert_is_refused(&mut redis, line);
+    }
+    execute(&mut redis, "MULTI");
+    execute(&mut redis, "SET marker 1");
+    assert_is_refused(&mut redis, XDELEX);
+    assert_eq!(query::<()>(&mut redis, "EXEC").unwrap_err().code(), Some("EXECABORT"));
+    assert_eq!(query(&mut redis, "EXISTS marker"), Ok(0));
+
+    // The gateway polls only twice per second, so the node accepts the command before the gateway hears of the raise.
+    nodes.terminate(3);
+    nodes.start_node_through(3, &[]);
+    let mut at_node = nodes.redis(1);
+    wait_for("the level rises", || query::<()>(&mut at_node, XDELEX).ok());
+    execute(&mut redis, XDELEX);
+
+    let new_gateway = Gateway::to(&nodes, "");
+    let mut redis = new_gateway.redis();
+    for line in ["MULTI", XDELEX, "EXEC"] {
+        execute(&mut redis, line);
+    }
 }
 
 #[virtual_time::test]

@@ -34,6 +34,10 @@ use crate::node::router::{Router, UnstartedRouter};
 use crate::node::view::SharedView;
 use crate::slots::Slots;
 
+/// A gateway leaves commands up to this feature level to the state machine, as gateways of release 0.4.0 do. Those
+/// commands therefore never wait for a report of the cluster's level.
+const UNCHECKED_LEVEL_MAX: Level = Level::FOUR;
+
 /// What a gateway needs besides the options of its front end.
 #[derive(Clone, Debug)]
 pub struct GatewayOptions {
@@ -334,6 +338,20 @@ impl Store for GatewayStore {
 
     fn known_level(&self) -> Level {
         self.context().known_level()
+    }
+
+    /// Uses the level in the nodes' latest reports. The front end fetches a current report before it refuses a command.
+    fn check_level(&self, needed: Level) -> Result<(), String> {
+        if needed <= UNCHECKED_LEVEL_MAX {
+            return Ok(());
+        }
+        let level = self.known_level();
+        if level >= needed {
+            return Ok(());
+        }
+        Err(format!(
+            "the cluster is at level {level}, not yet at {needed}: `oarlock status` shows which nodes hold it back"
+        ))
     }
 
     fn listeners(&self) -> Option<Arc<Listeners>> {

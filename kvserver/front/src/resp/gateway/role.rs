@@ -209,6 +209,11 @@ impl<F: Fn(ForwardedCommand, OnForwardedReply) + Send + Sync> Role for GatewayRo
         check
     }
 
+    /// To read the ACL, the gateway fetches a current report from a node, and that report includes the level.
+    fn reads_level_with_users(&self) -> bool {
+        true
+    }
+
     /// The gateway's store answers a read of the ACL itself, from the nodes' reports, so that read is not batched.
     fn batches_reads_of_users(&self) -> bool {
         false

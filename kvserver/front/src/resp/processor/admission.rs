@@ -97,8 +97,13 @@ impl UserCheck {
 
     /// Whether a read of the ACL from the leader has begun since the most recently parsed command
     /// arrived.
-    fn has_tried(&self, parser: &Parser) -> bool {
+    pub(super) fn has_tried(&self, parser: &Parser) -> bool {
         Some(parser.next_begins()) <= self.read_up_to
+    }
+
+    /// Fails with the error of the last read of the ACL, if that read has failed.
+    pub(super) fn check_last_read(&self) -> Result<(), CommandError> {
+        self.read_error.clone().map_or(Ok(()), Err)
     }
 
     /// The error for a command that must not be checked against a possibly stale ACL, if the read has failed.

@@ -190,9 +190,22 @@ impl Checks<'_> {
         }
     }
 
-    /// Fails if the cluster's feature level is too low for the command. If the command has a
-    /// fallback for lower levels (see `stand_in_for`), switches to that instead.
+    /// Fails if the cluster's feature level is too low for the command.
+    ///
+    /// A gateway learns the level from periodic reports, so it may not know of a recent raise, and knows no level just
+    /// after its start. It therefore fetches a current report before it refuses a command.
     fn check_feature_level(&self, command: &mut ParsedCommand) -> Verdict {
+        let verdict = self.check_known_level(command);
+        if verdict.is_err() && self.front.role.reads_level_with_users() {
+            wait_if(!self.users.has_tried(self.parser), Reason::Users)?;
+            self.users.check_last_read()?;
+        }
+        verdict
+    }
+
+    /// Fails if the feature level that this process knows is too low for the command. If the command has a
+    /// fallback for lower levels (see `stand_in_for`), switches to that instead.
+    fn check_known_level(&self, command: &mut ParsedCommand) -> Verdict {
         let store = &self.front.store;
         let is_alone = self.state.transaction.is_none();
         if command.row.level > Level::ONE

@@ -5,7 +5,7 @@
 //!
 //! - A script calls such a command.
 //! - The payload of `RESTORE` has a type of level 2.
-//! - The key belongs to a group that has not reached level 2 yet. Each Raft group raises its level
+//! - The key belongs to a group that has not reached the level yet. Each Raft group raises its level
 //!   shortly after the first group does.
 //!
 //! This module appends the explanation to those errors.
@@ -30,13 +30,17 @@ const UNKNOWN_TO_GROUP: &str = "unknown command '";
 /// A copy of `answers` in which each such error has the note. `None` if no answer needs one.
 pub(super) fn added_to(answers: &[Answer], store: &dyn Store) -> Option<Vec<Answer>> {
     let is_unknown_to_group = answers.iter().find_map(message_of)?.starts_with(UNKNOWN_TO_GROUP);
-    let why = store.check_level(Level::TWO).err().or_else(|| {
-        is_unknown_to_group.then(|| "the key's group has yet to rise (try again)".to_owned())
-    })?;
+    let need = match store.check_level(Level::TWO) {
+        Err(why) => format!("level 2, and {why}"),
+        Ok(()) if is_unknown_to_group => {
+            "a higher level, and the key's group has yet to rise (try again)".to_owned()
+        }
+        Ok(()) => return None,
+    };
 
     let noted = answers.iter().map(|answer| {
         let Some(message) = message_of(answer) else { return answer.clone() };
-        let message = format!("{}. It may need level 2, and {why}", message.trim_end_matches('.'));
+        let message = format!("{}. It may need {need}", message.trim_end_matches('.'));
         let mut out = Vec::new();
         Writer { out: &mut out, protocol: Protocol::Resp2 }.error(CommandError::new(message));
         Answer::Reply(out.into())

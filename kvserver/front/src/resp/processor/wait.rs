@@ -141,6 +141,8 @@ pub(super) enum Reason {
     ///
     /// A gateway continues with its existing copy instead, if it has one and the nodes have not
     /// refused its login. That is safe because the nodes check every command again.
+    ///
+    /// A gateway also makes this request before it refuses a command for its feature level.
     Users,
     /// `CLIENT PAUSE` holds the command until the pause expires or `CLIENT UNPAUSE` ends it.
     ClientPause,

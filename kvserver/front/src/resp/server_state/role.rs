@@ -83,6 +83,11 @@ pub(in crate::resp) trait Role: Send + Sync {
         Arc::new(PasswordCheck { password, result: OnceLock::from(None) })
     }
 
+    /// Whether a read of the ACL also updates the store's known feature level, which may be stale without that read.
+    fn reads_level_with_users(&self) -> bool {
+        false
+    }
+
     /// Whether a read of the ACL may share a request with the reads of clients.
     fn batches_reads_of_users(&self) -> bool {
         true

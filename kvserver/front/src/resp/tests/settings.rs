@@ -224,7 +224,10 @@ mod scripts {
     #[virtual_time::test]
     fn a_command_that_only_the_front_end_knows_so_far_gets_a_retryable_error() {
         let reply = TestClient::new().send_lines("RPUSH list a");
-        assert!(reply.ends_with("group has yet to rise (try again)\r\n"), "{reply}");
+        assert!(
+            reply.ends_with("a higher level, and the key's group has yet to rise (try again)\r\n"),
+            "{reply}"
+        );
     }
 
     #[virtual_time::test]
