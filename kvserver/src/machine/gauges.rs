@@ -138,6 +138,10 @@ impl PublishedSettings {
         self.all.lock().clone()
     }
 
+    pub(crate) fn is_reserve_user(&self, name: &str) -> bool {
+        self.all.lock().is_reserve_user(name)
+    }
+
     pub(crate) fn slow_log_threshold(&self) -> Option<Duration> {
         let micros = self.slow_log_micros.load(Ordering::Relaxed);
         (micros != u64::MAX).then(|| Duration::from_micros(micros))

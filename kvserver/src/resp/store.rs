@@ -65,6 +65,10 @@ impl Store for LocalClient {
         self.node.limits.settings.slow_log_threshold()
     }
 
+    fn is_reserve_user(&self, name: &str) -> bool {
+        self.node.limits.settings.is_reserve_user(name)
+    }
+
     fn settings_changes(&self) -> u64 {
         LocalClient::settings_changes(self)
     }

@@ -94,6 +94,10 @@ impl Store for NodeStore {
         self.groups.first_client.settings_changes()
     }
 
+    fn is_reserve_user(&self, name: &str) -> bool {
+        Store::is_reserve_user(&*self.groups.first_client, name)
+    }
+
     fn slow_log_threshold(&self) -> Option<Duration> {
         Store::slow_log_threshold(&*self.groups.first_client)
     }

@@ -252,6 +252,13 @@ pub trait Store: Send + Sync + 'static {
         self.settings().slow_log_threshold()
     }
 
+    /// Whether the setting `reserve-users` names this user. A node asks for each batch of a gateway, so this should not
+    /// copy the settings.
+    #[doc(hidden)]
+    fn is_reserve_user(&self, name: &str) -> bool {
+        self.settings().is_reserve_user(name)
+    }
+
     /// The version of the settings, which is the number of their [changes](Settings::changes). The
     /// front end calls this before each command, to find out whether it must read the settings
     /// again.

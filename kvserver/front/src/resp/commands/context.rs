@@ -291,8 +291,7 @@ impl ClientState {
             flags.may_requeue = self.queue_history.may_requeue();
 
             let login = self.login.as_ref();
-            let look_up =
-                || login.is_some_and(|it| front.store.settings().is_reserve_user(it.user.name()));
+            let look_up = || login.is_some_and(|it| front.store.is_reserve_user(it.user.name()));
             flags.is_reserve_user = *self.is_reserve_user.get_or_insert_with(look_up);
         }
         flags

@@ -69,7 +69,7 @@ impl GatewayUser {
 
     /// Whether the setting `reserve-users` names the user.
     pub fn is_reserve_user(&self) -> bool {
-        self.front.store.settings().is_reserve_user(self.login.user.name())
+        self.front.store.is_reserve_user(self.login.user.name())
     }
 
     /// Whether a `CLIENT PAUSE` is in effect.
