@@ -58,7 +58,8 @@ fn split_mset_lets_mset_span_slots_but_no_transaction_or_script() {
     execute(&mut redis, "DBSIZE");
 
     assert_eq!(query(&mut redis, "MSET a 1 b 2 c 3 {a}2 4 a 5"), Ok(Value::Okay));
-    assert!(query::<()>(&mut redis, "MSET a 6 b 7 c").is_err());
+    let error = query::<()>(&mut redis, "MSET a 6 b 7 c").unwrap_err();
+    assert_eq!(error.detail(), Some("wrong number of arguments for 'mset' command"));
 
     let msetnx = query::<()>(&mut redis, "MSETNX d 1 e 2");
     let script = query::<()>(&mut redis, "EVAL return(1) 2 a b");

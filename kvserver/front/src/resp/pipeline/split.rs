@@ -56,6 +56,11 @@ pub(in crate::resp) fn is_splittable(name: &str) -> bool {
     merge_of(name).is_some()
 }
 
+/// Whether the command is an `MSET` whose last key has no value. `arguments` begins with the command's name.
+pub(in crate::resp) fn lacks_last_value(name: &str, arguments: &[Bytes]) -> bool {
+    name == "mset" && arguments.len().is_multiple_of(2)
+}
+
 fn merge_of(name: &str) -> Option<Merge> {
     SPLITTABLE.iter().find(|(it, _)| *it == name).map(|(_, merge)| *merge)
 }
