@@ -244,6 +244,34 @@ fn a_gateway_keeps_running_unless_a_successor_can_and_may_replace_it() {
 }
 
 #[test]
+fn a_failed_handover_names_its_cause_and_leaves_the_socket_mode_unchanged() {
+    let site = Site::start();
+    let path = site.path("app.sock");
+    let flags = format!("--client-addr={} --unix-socket=app.sock --take-over", free_addr());
+    let start = |name: &str, more: &str| site.gateway(name, &format!("{flags} {more}"));
+    let running = start("running", "--handover-socket=handover");
+    query::<String>(&mut redis_at_path(&path), "GET ready").unwrap();
+
+    let mut mistyped = start("mistyped", "--handover-socket=handovre");
+    assert_exits_with(&mut mistyped, 1);
+    mistyped.log().wait_for("no gateway was found at");
+
+    let mut same_path = start("same-path", "--handover-socket=./app.sock");
+    assert_exits_with(&mut same_path, 2);
+    same_path.log().wait_for("give each its own path");
+
+    let new_mode = "--handover-socket=handover --unix-socket-mode=666";
+    let mut failing = start("failing", &format!("{new_mode} --http-addr={}", site.node_addr));
+    assert_exits_with(&mut failing, 2);
+    running.log().wait_for("a handover to a new gateway has failed");
+    assert_eq!(mode_of(&path), 0o600);
+
+    let _successor = start("successor", new_mode);
+    running.log().wait_for("a new gateway has taken over");
+    assert_eq!(mode_of(&path), 0o666);
+}
+
+#[test]
 fn with_socket_activation_connections_wait_for_the_next_gateway() {
     let site = Site::start();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

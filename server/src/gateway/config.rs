@@ -116,7 +116,16 @@ impl GatewayConfig {
         normalise("--http-addr", self.http_addr.as_mut())?;
         self.unix_socket.as_mut().map_or(Ok(()), UnixSocketConfig::check)?;
         match &mut self.handover_socket {
-            Some(path) => check_path("--handover-socket", path),
+            Some(path) => {
+                check_path("--handover-socket", path)?;
+                if self.unix_socket.as_ref().is_some_and(|it| it.path == *path) {
+                    return Err(format!(
+                        "--unix-socket and --handover-socket are both {}; give each its own path",
+                        path.display()
+                    ));
+                }
+                Ok(())
+            }
             None if self.takes_over => Err("--take-over needs --handover-socket".to_owned()),
             None => Ok(()),
         }

@@ -153,7 +153,9 @@ fn receive_offer(connection: &UnixStream) -> io::Result<Vec<Socket>> {
         )
     })?;
     if message != OFFER {
-        return Err(io::Error::other("it has not offered its sockets; see its log"));
+        return Err(io::Error::other(
+            "it has not offered its sockets, probably because another new gateway has just taken over; see its log",
+        ));
     }
 
     let mut sockets = Vec::new();
@@ -242,5 +244,18 @@ fn hand_over(
         Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(error),
         _ if is_serving => Ok(()),
         _ => Err(io::Error::other("it has not begun to serve")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_successor_that_gets_no_offer_is_told_the_likely_cause() {
+        let (successor, predecessor) = UnixStream::pair().unwrap();
+        drop(predecessor);
+        let error = receive_offer(&successor).unwrap_err().to_string();
+        assert!(error.contains("another new gateway"), "{error}");
     }
 }

@@ -5,6 +5,7 @@ mod handover;
 mod password_file;
 mod sockets;
 
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use crate::error::Error;
 use crate::handle::{Handle, Stage};
 use crate::http;
 use crate::lifecycle::open_files;
+use crate::unix_socket::set_mode;
 
 /// The clients' buffers may use the memory limit divided by this number. The rest is left free because requests and
 /// replies are also copied as they pass through the gateway.
@@ -217,7 +219,10 @@ impl Parts {
 
         let is_activated = !activated.is_empty();
         let (predecessor, inherited) = inherit(config, &running, handle, activated)?;
-        let mut listeners = Listeners::open(config, inherited)?;
+        let lacks_predecessor = config.takes_over && !is_activated && predecessor.is_none();
+        let mut listeners = Listeners::open(config, inherited).map_err(|error| {
+            if lacks_predecessor { note_missing_predecessor(error, config) } else { error }
+        })?;
         log_start(config);
         let shared = if listeners.handover.is_some() { listeners.share() } else { Ok(Vec::new()) };
         let shared =
@@ -233,6 +238,14 @@ impl Parts {
         let handover = handover
             .map(|(listener, path)| HandoverServer::start(listener, path, shared, handle.clone()));
         let handover = handover.transpose().map_err(no_threads)?;
+
+        // The predecessor shares this file, so its mode changes last: a failed start must leave the old mode. The
+        // service manager's file keeps the mode from its socket unit.
+        if let Some(socket) = config.unix_socket.as_ref().filter(|_| predecessor.is_some()) {
+            set_mode(&socket.path, socket.mode).map_err(|reason| {
+                Error::io(format!("cannot set the mode of {}", socket.path.display()), reason)
+            })?;
+        }
 
         let parts = Self {
             handover,
@@ -288,6 +301,21 @@ fn inherit(
         }
     }
     Ok((None, Inherited::from_service_manager(activated)))
+}
+
+/// If `error` says that an address is in use, adds the likely cause: the gateway that this one was to replace has a
+/// different handover socket.
+fn note_missing_predecessor(error: Error, config: &GatewayConfig) -> Error {
+    let is_in_use = matches!(
+        &error,
+        Error::Start(StartError::Listen { reason, .. }) | Error::Io { reason, .. }
+            if reason.kind() == ErrorKind::AddrInUse
+    );
+    let Some(path) = config.handover_socket.as_ref().filter(|_| is_in_use) else { return error };
+    Error::io(
+        format!("no gateway was found at {} (check --handover-socket)", path.display()),
+        io::Error::new(ErrorKind::AddrInUse, error.to_string()),
+    )
 }
 
 fn log_start(GatewayConfig { name, client_addr, unix_socket, join, .. }: &GatewayConfig) {

@@ -49,16 +49,11 @@ impl Inherited {
         self.take(|bound| bound.as_socket().is_some_and(|it| resolved.contains(&it)))
     }
 
-    /// Removes the socket that listens at `path`, and gives its file the `mode`. The file of the service manager keeps
-    /// the mode from its socket unit. A socket whose file has been deleted is unreachable, and is not used.
-    fn take_unix(&mut self, file: Option<(&Path, u32)>) -> io::Result<Option<Listener>> {
-        let Some((path, mode)) = file else { return Ok(None) };
-        let listener =
-            self.take(|bound| bound.as_pathname() == Some(path) && unix_socket::is_socket(path))?;
-        if listener.is_some() && !self.is_from_service_manager {
-            unix_socket::set_mode(path, mode)?;
-        }
-        Ok(listener)
+    /// Removes the socket that listens at `path`. Its file keeps its mode. A socket whose file has been deleted is
+    /// unreachable, and is not used.
+    fn take_unix(&mut self, path: Option<&Path>) -> io::Result<Option<Listener>> {
+        let Some(path) = path else { return Ok(None) };
+        self.take(|bound| bound.as_pathname() == Some(path) && unix_socket::is_socket(path))
     }
 
     fn take(&mut self, is_wanted: impl Fn(&SockAddr) -> bool) -> io::Result<Option<Listener>> {
@@ -118,8 +113,8 @@ impl Listeners {
         let unusable = |reason| Error::io("cannot use an inherited socket", reason);
         let tcp = inherited.take_tcp(client_addr).map_err(unusable)?;
         let http = inherited.take_tcp(http_addr).map_err(unusable)?;
-        let unix = inherited.take_unix(unix_file).map_err(unusable)?;
-        let handover = inherited.take_unix(handover_file).map_err(unusable)?;
+        let unix = inherited.take_unix(unix_file.map(|(path, _)| path)).map_err(unusable)?;
+        let handover = inherited.take_unix(config.handover_socket.as_deref()).map_err(unusable)?;
         inherited.close_unused()?;
 
         let tcp = or_bind(tcp, client_addr, |address| Ok(listen_on_all(address, None)?))?;
