@@ -20,6 +20,12 @@ pub(super) fn parse(text: &str) -> Result<Vec<Entry>, (usize, String)> {
     let plain = if DeTable::parse(text).is_ok() { text.to_owned() } else { straightened(text) };
     let line_at = |offset: usize| plain.bytes().take(offset).filter(|&it| it == b'\n').count() + 1;
 
+    if let Some(index) = plain.lines().position(has_prefixed_mode) {
+        let why = "unix-socket-mode takes three octal digits from 600 to 777, without a prefix or a leading zero; \
+             write, for example, unix-socket-mode = 660";
+        return Err((index + 1, why.to_owned()));
+    }
+
     let table = DeTable::parse(&plain).map_err(|error| {
         let line = line_at(error.span().map_or(0, |span| span.start));
         let form = r#"write each setting once, with text in quotes: dir = "/var/lib/oarlock""#;
@@ -30,6 +36,18 @@ pub(super) fn parse(text: &str) -> Result<Vec<Entry>, (usize, String)> {
     collect(table.get_ref(), "", &line_at, &mut entries)?;
     entries.sort_by_key(|entry| entry.line);
     Ok(entries)
+}
+
+/// Whether `line` gives the mode of the Unix socket as `0o660` or `0660`. This is checked before parsing, because TOML
+/// converts the first form to 432, and rejects the second as a syntax error.
+fn has_prefixed_mode(line: &str) -> bool {
+    line.split_once('=').is_some_and(|(key, value)| {
+        setting_name(key.trim()) == "unix-socket-mode" && value.trim_start().starts_with('0')
+    })
+}
+
+fn setting_name(key: &str) -> String {
+    key.trim_start_matches('-').to_lowercase().replace('_', "-")
 }
 
 /// Replaces the typographic quotes, spaces and hyphens of word processors and web pages with ASCII ones.
@@ -46,7 +64,7 @@ fn collect(
 ) -> Result<(), (usize, String)> {
     for (key, value) in table {
         let line = line_at(key.span().start);
-        let key = key.get_ref().trim_start_matches('-').to_lowercase().replace('_', "-");
+        let key = setting_name(key.get_ref());
         let name = format!("{prefix}{key}");
         let values = match value.get_ref() {
             DeValue::Table(inner) => {

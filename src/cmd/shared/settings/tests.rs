@@ -80,6 +80,8 @@ fn an_invalid_setting_is_reported_with_its_line_and_a_fix() {
             "tls-cert = 'a'\ntls-key = 'a'\ntls-auth-clients = 'yes'",
             ":3: tls-auth-clients needs tls-ca",
         ),
+        ("\nunix-socket-mode = 0o660", "node.toml:2: unix-socket-mode takes three octal digits"),
+        ("unix_socket_mode = 0660", "unix-socket-mode = 660"),
         ("backup-keep = 3", "node.toml:1: backup-keep needs backup-dir"),
         ("expect = 3", "node.toml:1: expect needs members or members-file"),
         ("segment-bytes = 65536\nsegment_bytes = 65536", "node.toml:2: "),
