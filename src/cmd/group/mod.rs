@@ -174,6 +174,9 @@ fn warn_of_usage(usage: &Usage) {
              fail with CROSSSLOT. Give their keys the same {{tag}}, or go back to one group.",
             commands.join(", ")
         ));
+        if let Some(note) = note_on_gateways(usage.cross_slot_commands.iter().map(String::as_str)) {
+            remark(note);
+        }
     }
     if !usage.is_cluster_enabled {
         remark(
@@ -181,6 +184,15 @@ fn warn_of_usage(usage: &Usage) {
              written for such a server do not keep the keys of a command in one slot.",
         );
     }
+}
+
+/// Points to gateways if they would split one of these cross-slot `commands`.
+fn note_on_gateways<'a>(commands: impl IntoIterator<Item = &'a str>) -> Option<&'static str> {
+    let is_split = |name: &str| matches!(name, "mget" | "exists" | "touch" | "del" | "unlink");
+    commands.into_iter().any(is_split).then_some(
+        "note: a gateway of release 0.5.0 or later splits MGET, EXISTS, TOUCH, DEL and UNLINK by slot, so its \
+         clients can still use them, but they are not atomic.",
+    )
 }
 
 fn warning_of_few_replicas(goal: Goal) -> Option<String> {
@@ -223,4 +235,15 @@ pub(crate) fn grow_to(
 fn sleep(time: Duration) -> bool {
     thread::sleep(time);
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gateways_are_mentioned_only_for_commands_that_they_split() {
+        assert!(note_on_gateways(["exec", "mget"]).is_some());
+        assert_eq!(note_on_gateways(["exec", "mset", "rename"]), None);
+    }
 }
