@@ -24,6 +24,7 @@ use super::assessment::Health;
 use super::finding::Finding;
 use super::gateways::Gateway;
 use super::peers::Peers;
+use super::reserve_users;
 use super::restorable::Restorable;
 use super::rules::{DEAD_AFTER, assess, is_cut_off, is_steady};
 use super::set_aside;
@@ -119,6 +120,10 @@ impl Monitor {
 
         let advice = set_aside::advice(self.me, &dir);
         self.add_source(move |notes| notes.advice.extend(advice()));
+        let groups = Arc::clone(&self.groups);
+        self.add_source(move |notes| {
+            notes.advice.extend(reserve_users::advice(&groups.store().settings()))
+        });
         let front = Weak::clone(self.front.get_or_init(|| Arc::downgrade(front)));
         self.add_source(move |notes| {
             let figures = front.upgrade().map(|front| front.figures()).unwrap_or_default();

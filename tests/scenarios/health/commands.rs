@@ -1,7 +1,7 @@
 //! The Redis commands for operators: `SLOWLOG`, the hits of `INFO`, and `CLUSTER`.
 
 use super::watched::{LoneNode, ask, command, get};
-use crate::support::processes::run_ok;
+use crate::support::processes::{Nodes, run, run_ok, wait_for};
 
 type SlowEntry = (u64, u64, u64, Vec<String>, String, String);
 
@@ -99,4 +99,22 @@ fn the_keys_of_a_slot_come_from_its_group_and_the_cluster_can_be_hidden() {
     assert!(ask::<String>(&mut client, "INFO cluster").contains("cluster_enabled:0"));
     let error = command("CLUSTER SLOTS").exec(&mut client).unwrap_err();
     assert!(error.to_string().contains("cluster support disabled"), "{error}");
+}
+
+#[virtual_time::test]
+fn health_gives_advice_while_a_name_in_reserve_users_is_not_a_user() {
+    let nodes = Nodes::start();
+    let mut client = nodes.redis(1);
+    let has_advice = || {
+        let output = run(&["health", "--addr", &nodes.client_addr(1)]).stdout;
+        String::from_utf8(output).unwrap().contains("reserve-users is not a user")
+    };
+
+    let mut set = command("CONFIG SET reserve-users");
+    set.arg("default worker");
+    wait_for("the setting is accepted", || set.exec(&mut client).ok());
+    wait_for("the advice appears", || has_advice().then_some(()));
+
+    ask::<()>(&mut client, "ACL SETUSER worker on >password");
+    wait_for("the advice disappears", || (!has_advice()).then_some(()));
 }
