@@ -12,7 +12,7 @@ use oarlock_cli::exit::{NoAnswer, UnknownResult};
 use oarlock_cli::output::remark;
 use oarlock_cli::progress::Stream;
 use oarlock_cli::resp::{Command, Reply};
-use oarlock_keyspace::DATABASES;
+use oarlock_keyspace::{DATABASES, Level};
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::TcpEnd;
 use oarlock_server::admin::messages::{self, ClusterStatus};
@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 
 use super::abandoned::{Abandoned, Channel, NamedConnection, Node};
 use super::closing::{self, STATUS_TIMEOUT, client_addr_of};
+use super::server::Info;
 use super::tally::Tally;
 use super::time::UnixClock;
 
@@ -233,6 +234,13 @@ impl Target {
             Some(error) => bail!("the cluster has replied: {error}"),
             None => Ok(reply.bytes().map(|text| String::from_utf8_lossy(text).into_owned())),
         }
+    }
+
+    /// The cluster's feature level. If the user may not query it, returns the level that every cluster has.
+    pub(super) fn level(&self) -> anyhow::Result<Level> {
+        let reply = self.lenient_session().execute_one(0, &[b"INFO", b"raft"])?;
+        let number = Info::from_reply(&reply).get("raft_level").and_then(|it| it.parse().ok());
+        Ok(number.map_or(Level::ONE, Level::new))
     }
 
     /// The databases that the cluster has, or only `only_db`, and their numbers of keys.

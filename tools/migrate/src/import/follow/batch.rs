@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use oarlock_cli::resp::{Command, Reply};
 use oarlock_keyspace::commands::DATA_COMMANDS;
 use oarlock_keyspace::{Bytes, Level, key_slot};
@@ -59,7 +59,7 @@ impl Effect {
             // It is unspecified which of several members at the same distance a search selects.
             (b"geosearchstore", [key, ..]) => Self::Stale(vec![(db, key.to_vec())]),
             (b"georadius" | b"georadiusbymember", _) => {
-                Self::Stale(Write::new(words, db)?.keys.split_off(1))
+                Self::Stale(Write::new(words, db, Level::HIGHEST)?.keys.split_off(1))
             }
             _ => Self::Write,
         })
@@ -70,17 +70,16 @@ impl Effect {
 pub(super) struct Write {
     /// The command's name in the command table.
     name: &'static str,
-    /// Whether the command needs feature level 5.
-    needs_level_five: bool,
     pub(super) keys: Vec<Key>,
-    command: Command,
+    /// The commands that have the effect of this write in the cluster.
+    commands: Vec<Command>,
     /// The fields that an `HDEL` removes.
     fields: Vec<Bytes>,
 }
 
 impl Write {
-    /// Fails if Oarlock lacks the command.
-    pub(super) fn new(words: &[Bytes], db: u64) -> anyhow::Result<Self> {
+    /// Translates `words` for a cluster at the feature level `level`. Fails if Oarlock lacks the command.
+    pub(super) fn new(words: &[Bytes], db: u64, level: Level) -> anyhow::Result<Self> {
         let row = DATA_COMMANDS.resolve(words).ok().filter(|row| row.is_supported()).with_context(|| {
             format!(
                 "the source's clients use {}, which Oarlock does not support. Change the clients \
@@ -91,14 +90,13 @@ impl Write {
         let keys = row.keys_in(words).map(|key| (db, key.to_vec())).collect();
         Ok(Self {
             name: row.name,
-            needs_level_five: row.level == Level::FIVE,
             fields: if row.name == "hdel" {
                 words.iter().skip(2).cloned().collect()
             } else {
                 Vec::new()
             },
             keys,
-            command: Command::new(&as_from_client(row.name, words)),
+            commands: translate(row.name, words, level).iter().map(|it| Command::new(it)).collect(),
         })
     }
 
@@ -123,26 +121,6 @@ impl Write {
             .collect()
     }
 
-    /// Fails if `replies` show that the cluster's feature level is too low for this write.
-    ///
-    /// Copying the key again, as after other failures, would be correct. But a queue sends such a command for every
-    /// message, so the import would copy the whole stream over and over.
-    fn check_level(&self, replies: &[Reply]) -> anyhow::Result<()> {
-        let is_unavailable = |error: &&str| {
-            error.contains(" is not available: ") || error.starts_with("ERR unknown command")
-        };
-        if self.needs_level_five
-            && let Some(error) = replies.iter().filter_map(Reply::error).find(is_unavailable)
-        {
-            bail!(
-                "the source's clients use {}, which needs feature level 5. Finish the upgrade of \
-                 the cluster, and run the same command to resume. The cluster has replied: {error}",
-                self.name.to_uppercase()
-            );
-        }
-        Ok(())
-    }
-
     /// Whether `replies` show that the write failed in the cluster. It succeeded at the source, which replicates only
     /// successful commands.
     fn has_failed(&self, replies: &[Reply]) -> bool {
@@ -152,16 +130,44 @@ impl Write {
     }
 }
 
+/// Returns the commands that replay the command `name` in a cluster at the feature level `level`.
+///
+/// Below level 5, `XDELEX` becomes `XDEL`, and `XACKDEL` becomes `XACK` and `XDEL`. The result can differ from the
+/// source's with `DELREF` or `ACKED`, or if an entry is not pending. The later comparison of the key detects that.
+/// Marking the key stale instead would be exact. But a queue sends such a command for every message, so the import
+/// would copy the whole stream over and over.
+fn translate<'a>(name: &str, words: &'a [Bytes], level: Level) -> Vec<Vec<&'a [u8]>> {
+    let with_ids = |head: &[&'a [u8]], options: &'a [Bytes]| -> Vec<&'a [u8]> {
+        head.iter().copied().chain(selected_ids(options).iter().map(|id| &**id)).collect()
+    };
+    match (name, words) {
+        ("xdelex", [_, key, options @ ..]) if level < Level::FIVE => {
+            vec![with_ids(&[b"XDEL", key], options)]
+        }
+        ("xackdel", [_, key, group, options @ ..]) if level < Level::FIVE => {
+            vec![with_ids(&[b"XACK", key, group], options), with_ids(&[b"XDEL", key], options)]
+        }
+        _ => vec![as_from_client(name, words, level)],
+    }
+}
+
+/// Returns the ids of the last `IDS count id [id …]` among the `options` of `XDELEX` or `XACKDEL`.
+fn selected_ids(options: &[Bytes]) -> &[Bytes] {
+    let after = options.rsplit(|word| word.eq_ignore_ascii_case(b"ids")).next().unwrap_or_default();
+    let count = after.first().and_then(|it| str::from_utf8(it).ok()?.parse::<usize>().ok());
+    count.and_then(|count| after.get(1..=count)).unwrap_or_default()
+}
+
 /// Returns the `words` of the command `name`, without options that are valid only in a replication stream or that
-/// Oarlock lacks.
+/// Oarlock lacks at the feature level `level`.
 ///
 /// For `XADD` and `XTRIM`, a master rewrites an approximate threshold (`~ N`) to the exact one that it trimmed to
 /// (`= N`). But it keeps the `LIMIT` option, which is valid only with `~`, so that option is removed.
 ///
-/// `KEEPREF` is the default, and without it the command works at every feature level. The options for idempotent
-/// producers only affect which entries are added. If removing one changes the result, the later comparison of the key
-/// with the source detects that.
-fn as_from_client<'a>(name: &str, words: &'a [Bytes]) -> Vec<&'a [u8]> {
+/// `KEEPREF` is the default, so it is never needed. The other removed options only affect which entries are added,
+/// deleted or left pending. If removing one changes the result, the later comparison of the key with the source detects
+/// that.
+fn as_from_client<'a>(name: &str, words: &'a [Bytes], level: Level) -> Vec<&'a [u8]> {
     let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
     if !matches!(name, "xadd" | "xtrim") {
         return words;
@@ -172,7 +178,8 @@ fn as_from_client<'a>(name: &str, words: &'a [Bytes]) -> Vec<&'a [u8]> {
     while let Some(option) = rest.first() {
         let has_sign = rest.get(1).is_some_and(|word| [b"=", b"~"].iter().any(|sign| word == sign));
         let (count, is_kept) = match &option.to_ascii_lowercase()[..] {
-            b"nomkstream" | b"delref" | b"acked" => (1, true),
+            b"nomkstream" => (1, true),
+            b"delref" | b"acked" => (1, level >= Level::FIVE),
             b"maxlen" | b"minid" => (2 + usize::from(has_sign), true),
             b"keepref" => (1, false),
             b"limit" | b"idmpauto" => (2, false),
@@ -244,9 +251,11 @@ pub(super) fn send(session: &mut Session<'_>, db: u64, writes: &[Write]) -> anyh
         // Wrap a pop in a transaction. Outside a transaction, Oarlock only leases the popped element, and would put it
         // back into its key if the connection broke.
         if write.name.contains("pop") {
-            commands.extend([&multi, &write.command, &exec]);
+            commands.push(&multi);
+            commands.extend(&write.commands);
+            commands.push(&exec);
         } else {
-            commands.push(&write.command);
+            commands.extend(&write.commands);
         }
         places.push(first..commands.len());
     }
@@ -257,11 +266,6 @@ pub(super) fn send(session: &mut Session<'_>, db: u64, writes: &[Write]) -> anyh
         Some(why) => session.pause(why)?,
         None if replies.is_some() => session.note_progress(),
         None => {}
-    }
-    if let Some(replies) = &replies {
-        for (write, place) in writes.iter().zip(&places) {
-            write.check_level(&replies[place.clone()])?;
-        }
     }
     let failed = writes.iter().zip(places).filter(|(write, place)| {
         replies.as_ref().is_none_or(|it| write.has_failed(&it[place.clone()]))
@@ -275,6 +279,16 @@ pub(super) fn send(session: &mut Session<'_>, db: u64, writes: &[Write]) -> anyh
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn translated(line: &str, level: Level) -> String {
+        let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
+        let name = line.split(' ').next().unwrap().to_lowercase();
+        let lines: Vec<_> = translate(&name, &words, level)
+            .iter()
+            .map(|command| String::from_utf8(command.join(&b' ')).unwrap())
+            .collect();
+        lines.join("; ")
+    }
 
     #[test]
     fn replicated_stream_trims_lose_the_options_that_the_cluster_does_not_need() {
@@ -290,29 +304,22 @@ mod tests {
             ("XTRIM s MAXLEN = 5 LIMIT 9 DELREF", "XTRIM s MAXLEN = 5 DELREF"),
             ("XADD s MINID = 1-0 ACKED 11 f v", "XADD s MINID = 1-0 ACKED 11 f v"),
         ] {
-            let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
-            let taken = as_from_client(&line[..line.find(' ').unwrap()].to_lowercase(), &words);
-            assert_eq!(taken.join(&b' '), sent.as_bytes(), "{line}");
+            assert_eq!(translated(line, Level::FIVE), sent);
         }
     }
 
     #[test]
-    fn a_stream_command_above_the_level_of_the_cluster_ends_the_import() {
-        let check = |line: &str, error: &str| {
-            let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
-            Write::new(&words, 0).unwrap().check_level(&[Reply::Error(error.to_owned())])
-        };
-        for (line, error) in [
-            ("XACKDEL s g IDS 1 1", "ERR XACKDEL is not available: node 3 holds level 4"),
-            ("XDELEX s IDS 1 1", "ERR unknown command 'XDELEX', with args beginning with: 's'"),
+    fn stream_commands_of_level_five_are_rewritten_only_below_that_level() {
+        for (line, sent) in [
+            ("XTRIM s MAXLEN = 5 DELREF", "XTRIM s MAXLEN = 5"),
+            ("XADD s ACKED MINID 1 11 f acked", "XADD s MINID 1 11 f acked"),
+            ("XDELEX s DELREF IDS 2 1 2", "XDEL s 1 2"),
+            ("XDELEX s IDS 1 5 IDS 2 1 2", "XDEL s 1 2"),
+            ("xackdel ids ids ids 1 7-1 acked", "XACK ids ids 7-1; XDEL ids 7-1"),
         ] {
-            let message = check(line, error).unwrap_err().to_string();
-            assert!(message.contains("needs feature level 5") && message.ends_with(error));
-            check(line, "WRONGTYPE").unwrap();
+            assert_eq!(translated(line, Level::FOUR), sent);
+            assert_eq!(translated(line, Level::FIVE), line);
         }
-        // The key is copied again instead.
-        check("XTRIM s MAXLEN = 5 ACKED", "ERR this option is not available: node 3 holds")
-            .unwrap();
     }
 
     #[test]
@@ -321,7 +328,7 @@ mod tests {
         let lines =
             ["INCR d", "SET a 1", "DEL c", "RENAME a b", "DECR d", "APPEND b 2", "UNLINK a"];
         let words = |line: &str| line.split(' ').map(Bytes::from).collect::<Vec<_>>();
-        let mut writes = lines.map(|line| Write::new(&words(line), 0).unwrap());
+        let mut writes = lines.map(|line| Write::new(&words(line), 0, Level::HIGHEST).unwrap());
         sort_by_slot(&mut writes);
         assert_eq!(
             writes.map(|it| it.name),
