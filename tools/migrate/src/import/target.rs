@@ -311,13 +311,25 @@ fn counted_writes(commands: &[&Command], replies: &[Reply]) -> u64 {
             (b"MULTI", _) => queued = Some(0),
             (b"EXEC", Reply::Array(_)) => count += queued.take().unwrap_or(0),
             (b"EXEC" | b"DISCARD", _) => queued = None,
-            (name, _) if writes::is_counted(name) && passing_error(reply).is_none() => {
+            (name, _) if writes::is_counted(name) && !is_rejection(reply) => {
                 *queued.as_mut().unwrap_or(&mut count) += 1;
             }
             _ => {}
         }
     }
     count
+}
+
+/// Whether the node has rejected the command before executing it. A node does not count such a command, but it does
+/// count one that fails during execution, for example with `WRONGTYPE`.
+fn is_rejection(reply: &Reply) -> bool {
+    let has_failed_check = |error: &str| {
+        error.starts_with("READONLY")
+            || error.starts_with("ERR unknown command")
+            || error.starts_with("ERR unknown subcommand")
+            || error.contains(" is not available: ")
+    };
+    passing_error(reply).is_some() || reply.error().is_some_and(has_failed_check)
 }
 
 fn may_write(command: &Command) -> bool {
@@ -510,4 +522,26 @@ fn fix_for(error: &str) -> &'static str {
 /// The error in `reply`, if the same command may succeed later.
 pub(super) fn passing_error(reply: &Reply) -> Option<&str> {
     reply.error().filter(|error| PASSING_ERRORS.iter().any(|passing| error.starts_with(passing)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejected_write_is_not_counted_but_a_failed_write_is() {
+        let command = Command::from_text("XTRIM s MAXLEN 1 ACKED");
+        for (error, count) in [
+            ("ERR this option is not available: the cluster is at level 4", 0),
+            ("ERR unknown command 'XTRIM'", 0),
+            ("ERR unknown subcommand 's'", 0),
+            ("READONLY a standby has replaced this cluster", 0),
+            ("WRONGTYPE Operation against a key holding the wrong kind of value", 1),
+            ("CROSSSLOT Keys in request don't hash to the same slot", 1),
+            ("ERR syntax error", 1),
+        ] {
+            let replies = [Reply::Error(error.to_owned())];
+            assert_eq!(counted_writes(&[&command], &replies), count, "{error}");
+        }
+    }
 }
