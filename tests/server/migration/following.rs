@@ -388,19 +388,13 @@ fn a_transaction_that_the_cluster_refuses_is_not_taken_for_another_client() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8.2 or later, as redis-server or in the variable REDIS_8"]
 fn stream_deletions_of_redis_8_are_followed_at_and_below_level_five() {
     for level in ["4", "5"] {
         let args = ["--hold-level", level].map(str::to_owned).to_vec();
         let nodes =
             Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
-        let (source, mut theirs) = Redis::load(nodes.path(), "source.rdb");
-        if !query::<String>(&mut theirs, "INFO server").contains("redis_version:8.")
-            || redis::cmd("XDELEX").arg(&["s", "IDS", "1", "1"]).exec(&mut theirs).is_err()
-        {
-            eprintln!("skipped: the source must be Redis 8.2 or a later 8.x");
-            return;
-        }
+        let (source, mut theirs) = Redis::load_version_8(nodes.path(), "source.rdb");
         let mut ours = nodes.redis(1);
         wait_for("the level", || {
             let info: String = query(&mut ours, "INFO raft");

@@ -21,7 +21,17 @@ impl Redis {
     }
 
     pub(super) fn load_at(port: u16, dir: &Path, file: &str) -> (Self, redis::Connection) {
-        let mut command = Command::new("redis-server");
+        Self::start("redis-server", port, dir, file)
+    }
+
+    /// Like `load`, with the program that the variable `REDIS_8` names, if it is set.
+    pub(super) fn load_version_8(dir: &Path, file: &str) -> (Self, redis::Connection) {
+        let program = std::env::var("REDIS_8").unwrap_or_else(|_| "redis-server".to_owned());
+        Self::start(&program, free_ports(1)[0], dir, file)
+    }
+
+    fn start(program: &str, port: u16, dir: &Path, file: &str) -> (Self, redis::Connection) {
+        let mut command = Command::new(program);
         command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dbfilename", file]);
         command.args(["--save", "", "--repl-diskless-sync-delay", "0"]).current_dir(dir);
         let process = Process::start(&mut command, dir.join("redis.log")).unwrap();
