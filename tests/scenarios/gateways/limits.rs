@@ -64,13 +64,13 @@ fn a_command_that_arrives_before_the_first_report_is_held_to_the_limits_of_the_c
 }
 
 #[virtual_time::test]
-fn a_message_that_arrives_before_the_first_report_is_held_to_the_argument_limit() {
+fn an_element_that_arrives_before_the_first_report_is_held_to_the_argument_limit() {
     let nodes = Nodes::start();
     execute(&mut nodes.redis(nodes.leader()), "CONFIG SET proto-max-bulk-len 4mb");
     let addr = free_addr();
     let gateway = Gateway::start(&[addr.to_string()], "--wait 30s");
     let mut client = gateway.redis();
-    let command = redis::cmd("PUBLISH").arg("news").arg(vec![b'x'; 5 << 20]).get_packed_command();
+    let command = redis::cmd("RPUSH").arg("list").arg(vec![b'x'; 5 << 20]).get_packed_command();
     client.send_packed_command(&command).unwrap();
     sleep(Duration::from_secs(1));
 

@@ -298,14 +298,9 @@ impl CommandProcessor {
         arguments: Arguments,
         slice: &mut TimeSlice<'_>,
     ) -> Option<StoreRequest> {
-        // The limits may have fallen since the command was parsed, as they do at a gateway's first report. A node would
-        // respond to an oversized request by closing the connection that all clients of the gateway share.
+        // The limit for one argument may have fallen since the command was parsed, as it does at a gateway's first
+        // report. The limit for the whole request is checked when the request is sent.
         let bytes = memory_bytes(&arguments);
-        let bytes_max = self.state.limits.request_bytes;
-        if bytes > bytes_max && arguments.iter().map(|it| it.len()).sum::<usize>() > bytes_max {
-            self.pending = Some(Pending::too_large(TooLarge::Command, &self.state));
-            return None;
-        }
         let value_bytes_max = self.state.limits.value_bytes;
         if bytes > value_bytes_max && has_oversized_argument(&arguments, value_bytes_max) {
             self.pending = Some(Pending::too_large(TooLarge::Argument, &self.state));
