@@ -122,7 +122,7 @@ impl Monitor {
         self.add_source(move |notes| notes.advice.extend(advice()));
         let groups = Arc::clone(&self.groups);
         self.add_source(move |notes| {
-            notes.advice.extend(reserve_users::advice(&groups.store().settings()))
+            notes.advice.extend(reserve_users::advice(&groups.store().settings()));
         });
         let front = Weak::clone(self.front.get_or_init(|| Arc::downgrade(front)));
         self.add_source(move |notes| {
