@@ -54,10 +54,10 @@ pub(crate) struct Args {
     /// or they may retry a command that is still waiting [default: 2s].
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     wait: Option<Duration>,
-    /// With several groups, accept an MSET whose keys are in different hash slots. Such an MSET is
-    /// not atomic.
+    /// With several groups, accept an MSET, or a transaction of simple cache commands, whose keys
+    /// are in different hash slots. It is then not atomic.
     #[arg(long)]
-    split_mset: bool,
+    split_writes: bool,
     /// The memory limit of this gateway, such as 256M. A quarter of it is for clients' commands and
     /// replies. The default is the smallest of the machine's memory, the container's limit and
     /// `ulimit`.
@@ -92,7 +92,7 @@ impl Args {
         config.name = self.name.clone().unwrap_or(config.name);
         config.http_addr.clone_from(&self.http_addr);
         config.wait = self.wait.unwrap_or(config.wait);
-        config.split_mset = self.split_mset;
+        config.split_writes = self.split_writes;
         Ok(config)
     }
 }

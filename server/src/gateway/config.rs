@@ -43,9 +43,9 @@ pub struct GatewayConfig {
     pub http_addr: Option<String>,
     /// How long a command waits for a leader, before its client gets an error. Default: 2 s.
     pub wait: Duration,
-    /// Whether `MSET` may have keys in several hash slots of a cluster with several groups. Such an `MSET` is not
-    /// atomic. Default: false.
-    pub split_mset: bool,
+    /// Whether `MSET`, and a transaction of simple cache commands, may have keys in several hash slots of a cluster
+    /// with several groups. It is then not atomic. Default: false.
+    pub split_writes: bool,
 }
 
 impl GatewayConfig {
@@ -75,7 +75,7 @@ impl GatewayConfig {
             name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
             http_addr: None,
             wait: Self::WAIT_DEFAULT,
-            split_mset: false,
+            split_writes: false,
         }
     }
 

@@ -196,7 +196,7 @@ impl Parts {
             client_password,
             name,
             wait,
-            split_mset,
+            split_writes,
             ..
         } = config.clone();
         let mut access = NodeAccess::default();
@@ -209,8 +209,13 @@ impl Parts {
 
         let clients_max = open_files::connection_limits(RespOptions::default().clients_max).clients;
         let no_threads = |reason| Error::io("cannot start the gateway's threads", reason);
-        let options =
-            GatewayOptions { name, join, access, request_timeout: wait, splits_mset: split_mset };
+        let options = GatewayOptions {
+            name,
+            join,
+            access,
+            request_timeout: wait,
+            splits_writes: split_writes,
+        };
         let front_options = RespOptions { password: client_password, ..limits(clients_max) };
         let running = RunningGateway::start(options, front_options).map_err(no_threads)?;
 

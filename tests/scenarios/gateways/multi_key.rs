@@ -51,9 +51,9 @@ fn reads_and_deletes_across_slots_reply_like_a_standalone_server() {
 }
 
 #[virtual_time::test]
-fn split_mset_lets_mset_span_slots_but_no_transaction_or_script() {
+fn split_writes_lets_mset_span_slots_but_no_script_and_no_transaction_of_a_queue() {
     let (nodes, _) = cluster_of(3);
-    let gateway = Gateway::to(&nodes, "--split-mset");
+    let gateway = Gateway::to(&nodes, "--split-writes");
     let mut redis = gateway.redis();
     execute(&mut redis, "DBSIZE");
 
@@ -65,7 +65,12 @@ fn split_mset_lets_mset_span_slots_but_no_transaction_or_script() {
     let script = query::<()>(&mut redis, "EVAL return(1) 2 a b");
     execute(&mut redis, "MULTI");
     execute(&mut redis, "MSET a 8 b 9");
-    for refused in [msetnx, script, query::<()>(&mut redis, "EXEC")] {
+    execute(&mut redis, "LPUSH jobs 1");
+    let with_push = query::<()>(&mut redis, "EXEC");
+    for line in ["WATCH a", "MULTI", "MSET a 8 b 9"] {
+        execute(&mut redis, line);
+    }
+    for refused in [msetnx, script, with_push, query::<()>(&mut redis, "EXEC")] {
         let error = refused.unwrap_err();
         assert!(
             error.code() == Some("CROSSSLOT") && error.to_string().contains("{tag}"),
@@ -73,6 +78,52 @@ fn split_mset_lets_mset_span_slots_but_no_transaction_or_script() {
         );
     }
     assert_eq!(query(&mut redis, "MGET a b c {a}2"), Ok(vec![5_u64, 2, 3, 4]));
+}
+
+#[virtual_time::test]
+fn a_split_transaction_replies_like_a_standalone_server_and_keeps_its_place_in_a_pipeline() {
+    let (nodes, _) = cluster_of(3);
+    let gateway = Gateway::to(&nodes, "--split-writes");
+    let mut redis = gateway.redis();
+    execute(&mut redis, "DBSIZE");
+
+    let lines = "SET a 0\r\nMULTI\r\nGET a\r\nGET b\r\nMSET a 1 b 2 c 3\r\nEXPIRE b 100\r\nMGET c a\r\n\
+                 DEL a c d\r\nEXEC\r\nMULTI\r\nINCR b\r\nEXEC\r\nEXISTS a b c\r\n";
+    redis.send_packed_command(lines.as_bytes()).unwrap();
+
+    let text = |it: &str| Value::BulkString(it.into());
+    let queued = || Value::SimpleString("QUEUED".into());
+    let values = Value::Array(vec![text("3"), text("1")]);
+    let results = vec![text("0"), Value::Nil, Value::Okay, Value::Int(1), values, Value::Int(2)];
+    let mut expected = vec![Value::Okay, Value::Okay];
+    expected.extend(vec![queued(); results.len()]);
+    expected.extend([Value::Array(results), Value::Okay, queued()]);
+    expected.extend([Value::Array(vec![Value::Int(3)]), Value::Int(1)]);
+    for reply in expected {
+        assert_eq!(redis.recv_response(), Ok(reply));
+    }
+}
+
+#[virtual_time::test]
+fn only_a_transaction_across_slots_is_split_and_it_fails_as_a_whole() {
+    let (nodes, _) = cluster_of(2);
+    let gateway = Gateway::to(&nodes, "--split-writes");
+    let mut redis = gateway.redis();
+    execute(&mut redis, "LPUSH list 1");
+    let mut exec_with = |key: &str| {
+        for line in ["MULTI", &format!("SET {key} 1"), "GET list"] {
+            execute(&mut redis, line);
+        }
+        redis.send_packed_command(b"EXEC\r\n").unwrap();
+        redis.recv_response()
+    };
+
+    let in_one_slot = exec_with("{list}a");
+    assert!(matches!(&in_one_slot, Ok(Value::Array(it)) if it.len() == 2), "{in_one_slot:?}");
+
+    let error = exec_with("a").and_then(Value::extract_error).unwrap_err();
+    assert_eq!(error.code(), Some("UNKNOWNRESULT"));
+    assert!(error.to_string().contains("WRONGTYPE"), "{error}");
 }
 
 #[virtual_time::test]

@@ -1,16 +1,21 @@
-//! Records which commands clients have recently sent with keys in several hash slots. Such commands work in a cluster
-//! with one group, and fail once it has several, so `oarlock group add` warns of them.
+//! Decides what happens to a command or a transaction with keys in several hash slots.
+//!
+//! It works in a cluster with one group. With several groups, a gateway [splits](super::pipeline::split) some of them,
+//! and the router refuses the others. Those others are recorded, so that `oarlock group add` can warn of them.
 //!
 //! Only declared keys are seen, so a script that builds key names itself is not detected.
 
 use std::collections::BTreeSet;
+use std::slice;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::{Group, Keys};
-use oarlock_keyspace::{Bytes, key_slot, keys_of};
+use oarlock_keyspace::{Bytes, Op, key_slot, keys_of};
 
-use super::commands::context::{ClientState, Command, Handler};
+use super::Destination;
+use super::commands::context::{ClientState, Command, Handler, Transaction};
 use super::commands::table::COMMANDS;
+use super::pipeline::split::{Parts, SplitCommand, is_splittable_in_transaction};
 use super::server_state::FrontEnd;
 
 /// How long a command counts as recent. The warning of `oarlock group add` states this time.
@@ -28,9 +33,59 @@ pub(super) fn observe(
     if command.keys != Keys::FIRST
         && spans_slots(state, command, arguments)
         && !front.role.may_split(command.name)
+        && splittable_transaction(front, state, command).is_none()
     {
         front.cross_slot_commands.lock().insert(command.name, Instant::now());
     }
+}
+
+/// Splits `op`, which carries `command`, if the router would refuse it with `CROSSSLOT` and the role allows that.
+pub(super) fn split_command(
+    front: &FrontEnd,
+    command: &Command,
+    op: &Op,
+) -> Option<(SplitCommand, Parts)> {
+    let must_split = front.role.may_split(command.name)
+        && front.store.destination_of(slice::from_ref(op)) == Destination::SeveralGroups;
+    if !must_split {
+        return None;
+    }
+    SplitCommand::from_command((command.id, command.name, op), front.memory.bytes_max())
+}
+
+/// Like [`split_command`], for the client's transaction if `command` is its `EXEC`.
+pub(super) fn split_transaction(
+    front: &FrontEnd,
+    state: &ClientState,
+    command: &Command,
+) -> Option<(SplitCommand, Parts)> {
+    let transaction = splittable_transaction(front, state, command)?;
+    let has_one_group = front.store.destination_of(&transaction.ops) == Destination::OnlyGroup;
+    if has_one_group || !spans_slots(state, command, &[]) {
+        return None;
+    }
+
+    let commands =
+        rows_of(transaction).zip(&transaction.ops).map(|(row, op)| (row.id, row.name, op));
+    SplitCommand::from_transaction(command.id, commands, front.memory.bytes_max())
+}
+
+/// The client's transaction, if `command` is its `EXEC` and it may be split.
+fn splittable_transaction<'a>(
+    front: &FrontEnd,
+    state: &'a ClientState,
+    command: &Command,
+) -> Option<&'a Transaction> {
+    if !matches!(command.handler, Handler::Exec) || !front.role.may_split_transactions() {
+        return None;
+    }
+    state
+        .plain_transaction()
+        .filter(|it| rows_of(it).all(|row| is_splittable_in_transaction(row.name)))
+}
+
+fn rows_of(transaction: &Transaction) -> impl Iterator<Item = &'static Command> {
+    transaction.commands.iter().map(|queued| &COMMANDS.rows()[usize::from(queued.id())])
 }
 
 fn spans_slots(state: &ClientState, command: &Command, arguments: &[Bytes]) -> bool {

@@ -16,7 +16,7 @@ pub(super) mod transactions;
 
 use std::borrow::Cow;
 use std::time::Duration;
-use std::{iter, mem, slice};
+use std::{mem, slice};
 
 use oarlock_keyspace::commands::{CommandError, CommandId, Planned};
 use oarlock_keyspace::reply::Writer;
@@ -30,7 +30,7 @@ use super::server_state::Stats;
 use super::{Destination, Store};
 use crate::mistake::NodeMistake;
 use positions::Positions;
-use split::{SplitCommand, SplitCommands};
+use split::{Parts, SplitCommand, SplitCommands};
 use transactions::{Joined, Transactions, refusal_of};
 
 /// The operations of one client. The common case of a single operation needs no allocation.
@@ -205,21 +205,21 @@ impl Pipeline {
         self.push_op(id, planned.op, is_muted);
     }
 
-    /// Like [`push`](Self::push), for a command that is executed as these `parts`.
+    /// Like [`push`](Self::push), for a command or a transaction that is executed as these `parts`.
     pub(super) fn push_split(
         &mut self,
-        id: CommandId,
-        planned: Planned,
+        (split, parts): (SplitCommand, Parts),
         bytes: usize,
+        answer_bytes_max: usize,
         is_muted: bool,
-        (split, parts): (SplitCommand, Vec<Op>),
     ) {
         self.bytes += bytes + parts.len() * size_of::<Op>();
-        self.answer_bytes_max = self.answer_bytes_max.saturating_add(planned.answer_bytes_max);
-        self.writes |= !planned.op.is_read();
-        let part = AwaitedCommand { id, is_muted, is_part: true, receivers: 0 };
-        self.commands.extend(iter::repeat_n(part, parts.len()));
-        self.ops.extend(parts);
+        self.answer_bytes_max = self.answer_bytes_max.saturating_add(answer_bytes_max);
+        for (id, op) in parts {
+            self.writes |= !op.is_read();
+            self.ops.push(op);
+            self.commands.push(AwaitedCommand { id, is_muted, is_part: true, receivers: 0 });
+        }
         self.splits.push(split);
     }
 
@@ -385,8 +385,11 @@ impl SentPipeline {
                 refused_end = transaction.positions.end;
             }
             if command.is_part {
-                if let Some(answer) = self.splits.record(result_of(nth), replier.limits) {
-                    replier.reply(command, Ok(&answer));
+                let protocol = replier.writer.protocol;
+                if let Some((id, answer)) =
+                    self.splits.record(result_of(nth), protocol, replier.limits)
+                {
+                    replier.reply(AwaitedCommand { id, ..command }, Ok(&answer));
                 }
             } else if nth >= refused_end {
                 replier.reply(command, result_of(nth));

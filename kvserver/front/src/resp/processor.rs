@@ -278,6 +278,10 @@ impl CommandProcessor {
         match route {
             Route::Pipeline(data) => return self.add_to_pipeline(row, data, arguments, slice),
             Route::PipelinedTransaction => self.add_transaction_step(row, arguments, slice),
+            Route::SplitTransaction(split) => {
+                let offset = self.parser.begun();
+                self.pipeline.push_split_transaction(&self.front, &mut self.state, offset, *split);
+            }
             Route::Blocking(call) => self.block(row.id, *call, memory_bytes(&arguments), slice),
             Route::Alone => {
                 let request = self.execute_alone(row, arguments, slice);

@@ -49,8 +49,8 @@ pub struct GatewayOptions {
     pub access: NodeAccess,
     /// How long a command waits for a leader.
     pub request_timeout: Duration,
-    /// Whether an `MSET` with keys in several slots is split, instead of being refused.
-    pub splits_mset: bool,
+    /// Whether an `MSET` or a transaction of cache commands with keys in several slots is split, instead of being refused.
+    pub splits_writes: bool,
 }
 
 /// The state of a gateway's connections to its cluster.
@@ -86,7 +86,7 @@ struct GatewayStore {
 impl RunningGateway {
     /// Starts the threads, and begins connecting to the nodes.
     pub fn start(options: GatewayOptions, front: RespOptions) -> io::Result<Self> {
-        let GatewayOptions { name, join, access, request_timeout, splits_mset } = options;
+        let GatewayOptions { name, join, access, request_timeout, splits_writes } = options;
         let logins = ClientLogins::new(
             front.password.as_ref().map(String::as_bytes).map(PasswordHash::of),
             access.credentials.as_ref().map(Credentials::password).map(PasswordHash::of),
@@ -127,7 +127,7 @@ impl RunningGateway {
         let front = FrontEnd::for_gateway(
             Arc::new(store),
             front,
-            splits_mset,
+            splits_writes,
             move |command, done| match codec::encode(&command) {
                 Ok(args) => coordinator.call(COMMAND, args, done),
                 Err(_) => done(Err(ExecuteError::TooLarge)),

@@ -214,6 +214,17 @@ pub(crate) struct ClientState {
 }
 
 impl ClientState {
+    /// The client's transaction, if it is *plain*: it has only data commands, and watches no key.
+    pub(crate) fn plain_transaction(&self) -> Option<&Transaction> {
+        self.transaction.as_ref().filter(|transaction| {
+            !transaction.is_aborted
+                && !transaction.ops.is_empty()
+                && transaction.ops.len() == transaction.commands.len()
+                && self.watching.keys.is_empty()
+                && !self.watching.has_failed
+        })
+    }
+
     /// The state of a new connection.
     pub(in crate::resp) fn new(client: Arc<Client>, front: &FrontEnd) -> Self {
         let resends_at_switch = client.needs(Need::WritesWithheldAtSwitch);
@@ -478,4 +489,12 @@ pub(crate) enum Queued {
     Local(CommandId, Arguments),
     /// A data command whose reply is this error.
     Failed(CommandId, CommandError),
+}
+
+impl Queued {
+    pub(crate) fn id(&self) -> CommandId {
+        let (Self::Data(id) | Self::Publish(id, _) | Self::Local(id, _) | Self::Failed(id, _)) =
+            self;
+        *id
+    }
 }

@@ -3,7 +3,6 @@
 //! To its clients, a gateway is one standalone server. It cannot answer commands about the whole cluster itself, so it
 //! forwards them to its *coordinator*: one of the nodes, which executes them as the gateway's user.
 
-use std::slice;
 use std::sync::{Arc, OnceLock};
 use std::task::{Wake, Waker};
 
@@ -11,21 +10,20 @@ use crossbeam_channel::{Receiver, bounded};
 use oarlock_keyspace::commands::{CommandError, CommandResult, Group};
 use oarlock_keyspace::reply::Reply;
 use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash};
-use oarlock_keyspace::{Bytes, Op, Protocol};
+use oarlock_keyspace::{Bytes, Protocol};
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
 use super::permissions::may_subscribe;
 use crate::error::ExecuteError;
-use crate::resp::pipeline::split::{SplitCommand, is_splittable};
-use crate::resp::server_state::account::MemoryAccount;
+use crate::resp::Store;
+use crate::resp::pipeline::split::is_splittable;
 use crate::resp::server_state::clients::Client;
 use crate::resp::server_state::role::Role;
 use crate::resp::server_state::saving::Piece;
 use crate::resp::server_state::subscriptions::{Subscriptions, Topic};
 use crate::resp::server_state::users::{KnownUsers, Login, PasswordCheck};
 use crate::resp::server_state::{FrontEnd, RespOptions, error_reply};
-use crate::resp::{Destination, Store};
 
 /// The commands that a gateway forwards to its coordinator. Each must be safe to repeat, because the gateway
 /// retries it if the coordinator fails.
@@ -74,8 +72,9 @@ struct GatewayRole<F> {
     check_password: Box<dyn Fn(PasswordHash, OnPasswordVerdict) + Send + Sync>,
     /// Counts the outstanding password checks: each holds a clone of this `Arc` until its call ends.
     open_checks: Arc<()>,
-    /// Whether the operator has given up the atomicity of `MSET`, so that its keys may be in several slots.
-    splits_mset: bool,
+    /// Whether the operator has given up the atomicity of `MSET` and of transactions of cache commands, so that their
+    /// keys may be in several slots.
+    splits_writes: bool,
 }
 
 impl FrontEnd {
@@ -84,7 +83,7 @@ impl FrontEnd {
     pub fn for_gateway(
         store: Arc<dyn Store>,
         options: RespOptions,
-        splits_mset: bool,
+        splits_writes: bool,
         send_to_coordinator: impl Fn(ForwardedCommand, OnForwardedReply) + Send + Sync + 'static,
         check_password: impl Fn(PasswordHash, OnPasswordVerdict) + Send + Sync + 'static,
     ) -> Arc<Self> {
@@ -92,7 +91,7 @@ impl FrontEnd {
             send_to_coordinator,
             check_password: Box::new(check_password),
             open_checks: Arc::default(),
-            splits_mset,
+            splits_writes,
         });
         Self::with_role(store, options, role, Subscriptions::counted_by_nodes())
     }
@@ -141,26 +140,13 @@ impl<F: Fn(ForwardedCommand, OnForwardedReply) + Send + Sync> Role for GatewayRo
         Some(receiver)
     }
 
+    /// A cluster client splits multi-key commands itself, but the clients of a gateway take it for a standalone server.
     fn may_split(&self, name: &str) -> bool {
-        is_splittable(name) && (self.splits_mset || name != "mset")
+        is_splittable(name) && (self.splits_writes || name != "mset")
     }
 
-    /// Splits a multi-key command that the router would refuse with `CROSSSLOT`. A cluster client does that
-    /// itself, but the clients of a gateway take it for a standalone server.
-    fn split(
-        &self,
-        name: &str,
-        op: &Op,
-        store: &dyn Store,
-        memory: &MemoryAccount,
-    ) -> Option<(SplitCommand, Vec<Op>)> {
-        let spans_slots =
-            || store.destination_of(slice::from_ref(op)) == Destination::SeveralGroups;
-        if self.may_split(name) && spans_slots() {
-            SplitCommand::new(name, op, memory.bytes_max())
-        } else {
-            None
-        }
+    fn may_split_transactions(&self) -> bool {
+        self.splits_writes
     }
 
     /// Uses exactly the rule by which the nodes filter this gateway's messages. Otherwise a subscriber could stay

@@ -1,4 +1,5 @@
-//! Splits a multi-key read, delete or `MSET` into one *part* for each hash slot, and merges the parts' replies.
+//! Splits a multi-key read, delete or `MSET` into one *part* for each hash slot, and merges the parts' replies. A
+//! transaction of cache commands can be split too: its parts are those of its commands, and it is then not atomic.
 //!
 //! The parts join the client's pipeline as ordinary commands. The router therefore sends them in parallel, with one
 //! request to each group, and the nodes need not know that they belong together.
@@ -9,7 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use oarlock_keyspace::commands::CommandError;
+use oarlock_keyspace::commands::{CommandError, CommandId};
 use oarlock_keyspace::reply::Writer;
 use oarlock_keyspace::{Answer, Bytes, Op, OpError, Protocol, SizeLimits, key_slot};
 
@@ -20,8 +21,12 @@ const SPLITTABLE: [(&str, Merge); 6] = [
     ("touch", Merge::Sum),
     ("del", Merge::Sum),
     ("unlink", Merge::Sum),
-    ("mset", Merge::Status),
+    ("mset", Merge::First),
 ];
+
+/// The single-key commands that a split transaction may contain, besides those above. They are what a cache needs. The
+/// transactions of queues and locks depend on their atomicity, so a transaction with any other command is not split.
+const CACHE_COMMANDS: [&str; 6] = ["get", "set", "setex", "psetex", "expire", "pexpire"];
 
 #[derive(Clone, Copy, Debug)]
 enum Merge {
@@ -29,23 +34,37 @@ enum Merge {
     Values,
     /// Each reply is a number.
     Sum,
-    /// Each reply is `OK`.
-    Status,
+    /// All replies are the same, or there is only one.
+    First,
 }
 
-/// A command that was split, and the replies that its parts have got so far.
+/// How the keys of one command are distributed over its parts.
 #[derive(Debug)]
-pub(in crate::resp) struct SplitCommand {
+struct Layout {
     merge: Merge,
-    writes: bool,
     /// For each key of the command, the index of its part.
     part_of_key: Vec<usize>,
+    part_count: usize,
+}
+
+/// A command or a transaction that was split, and the replies that its parts have got so far.
+#[derive(Debug)]
+pub(in crate::resp) struct SplitCommand {
+    /// The command that gets the merged reply. For a transaction, that is `EXEC`.
+    id: CommandId,
+    /// One layout for a command, or one for each command of a transaction.
+    layouts: Vec<Layout>,
+    is_transaction: bool,
+    writes: bool,
     part_count: usize,
     /// The encoded replies to the first parts, and their total size.
     replies: Vec<Bytes>,
     gathered_bytes: usize,
     memory_bytes_max: usize,
 }
+
+/// The operations that are executed in place of a [`SplitCommand`], each with the command that it is a part of.
+pub(in crate::resp) type Parts = Vec<(CommandId, Op)>;
 
 /// The split commands of a pipeline that have no reply yet, in order.
 #[derive(Debug, Default)]
@@ -54,6 +73,11 @@ pub(super) struct SplitCommands(VecDeque<SplitCommand>);
 /// Whether the command with this name can be split.
 pub(in crate::resp) fn is_splittable(name: &str) -> bool {
     merge_of(name).is_some()
+}
+
+/// Whether a transaction that contains the command with this name can be split.
+pub(in crate::resp) fn is_splittable_in_transaction(name: &str) -> bool {
+    is_splittable(name) || CACHE_COMMANDS.contains(&name)
 }
 
 /// Whether the command is an `MSET` whose last key has no value. `arguments` begins with the command's name.
@@ -65,14 +89,15 @@ fn merge_of(name: &str) -> Option<Merge> {
     SPLITTABLE.iter().find(|(it, _)| *it == name).map(|(_, merge)| *merge)
 }
 
-impl SplitCommand {
-    /// Splits `op`, which carries the command `name`, and returns the operations of the parts too. Returns `None` if
-    /// the command cannot be split. `memory_bytes_max` is the memory budget of all clients of this process.
-    pub(in crate::resp) fn new(
-        name: &str,
-        op: &Op,
-        memory_bytes_max: usize,
-    ) -> Option<(Self, Vec<Op>)> {
+impl Layout {
+    /// Splits `op`, which carries the command `name`, into one operation for each slot. Returns `None` if the command
+    /// cannot be split.
+    fn split(name: &str, op: &Op) -> Option<(Self, Vec<Op>)> {
+        if CACHE_COMMANDS.contains(&name) {
+            let layout = Self { merge: Merge::First, part_of_key: vec![0], part_count: 1 };
+            return Some((layout, vec![op.clone()]));
+        }
+
         let merge = merge_of(name)?;
         let &Op::Command { db: 0, protocol, writes, ref words } = op else { return None };
         let (command, arguments) = words.split_first()?;
@@ -94,31 +119,100 @@ impl SplitCommand {
             part_of_key.push(part);
         }
 
-        let part_count = parts.len();
+        let layout = Self { merge, part_of_key, part_count: parts.len() };
+        let ops = parts.into_iter().map(|words| Op::Command { db: 0, protocol, writes, words });
+        Some((layout, ops.collect()))
+    }
+
+    /// Appends the command's reply to `out`, given the `replies` of its parts. Returns `None` if one is malformed.
+    fn merge(&self, replies: &[Bytes], out: &mut Vec<u8>) -> Option<()> {
+        match self.merge {
+            Merge::Values => self.merge_values(replies, out)?,
+            Merge::Sum => {
+                let sum = replies.iter().map(|it| split_line(it)?.0).sum::<Option<i64>>()?;
+                out.extend_from_slice(format!(":{sum}\r\n").as_bytes());
+            }
+            Merge::First => out.extend_from_slice(replies.first()?),
+        }
+        Some(())
+    }
+
+    /// Copies the encoded items of the parts' arrays into one array, in the order of the command's keys.
+    fn merge_values(&self, replies: &[Bytes], out: &mut Vec<u8>) -> Option<()> {
+        let mut unread: Vec<&[u8]> =
+            replies.iter().map(|it| Some(split_line(it)?.1)).collect::<Option<_>>()?;
+
+        out.extend_from_slice(format!("*{}\r\n", self.part_of_key.len()).as_bytes());
+        for &part in &self.part_of_key {
+            let items = unread[part];
+            // A null has a negative length in RESP2, and no length in RESP3.
+            let (len, after_line) = split_line(items)?;
+            let body_len =
+                len.and_then(|it| usize::try_from(it).ok()).map_or(0, |it| it + "\r\n".len());
+            let rest = after_line.get(body_len..)?;
+            out.extend_from_slice(&items[..items.len() - rest.len()]);
+            unread[part] = rest;
+        }
+        Some(())
+    }
+}
+
+impl SplitCommand {
+    /// Splits one command, which is given by its ID, its name and its operation. Returns `None` if it cannot be split.
+    /// `memory_bytes_max` is the memory budget of all clients of this process.
+    pub(in crate::resp) fn from_command(
+        command: (CommandId, &str, &Op),
+        memory_bytes_max: usize,
+    ) -> Option<(Self, Parts)> {
+        let (split, parts) = Self::from_transaction(command.0, [command], memory_bytes_max)?;
+        Some((Self { is_transaction: false, ..split }, parts))
+    }
+
+    /// Like [`from_command`](Self::from_command), for the `commands` of a transaction. `id` is that of `EXEC`.
+    pub(in crate::resp) fn from_transaction<'a>(
+        id: CommandId,
+        commands: impl IntoIterator<Item = (CommandId, &'a str, &'a Op)>,
+        memory_bytes_max: usize,
+    ) -> Option<(Self, Parts)> {
+        let mut layouts = Vec::new();
+        let mut parts = Parts::new();
+        for (id, name, op) in commands {
+            let (layout, ops) = Layout::split(name, op)?;
+            layouts.push(layout);
+            parts.extend(ops.into_iter().map(|op| (id, op)));
+        }
+
         let split = Self {
-            merge,
-            writes,
-            part_of_key,
-            part_count,
+            id,
+            layouts,
+            is_transaction: true,
+            writes: parts.iter().any(|(_, op)| !op.is_read()),
+            part_count: parts.len(),
             replies: Vec::new(),
             gathered_bytes: 0,
             memory_bytes_max,
         };
-        let ops = parts.into_iter().map(|words| Op::Command { db: 0, protocol, writes, words });
-        Some((split, ops.collect()))
+        Some((split, parts))
     }
 
     /// Records the result of the next part. The parts together are held to the size limits of one reply, because each
     /// group can check only its own share.
-    fn record(&mut self, result: Result<&Answer, &CommandError>, limits: &SizeLimits) {
+    fn record(
+        &mut self,
+        result: Result<&Answer, &CommandError>,
+        protocol: Protocol,
+        limits: &SizeLimits,
+    ) {
         let reply = match result {
             Ok(Answer::Reply(reply) | Answer::Taken(reply)) => reply.clone(),
-            Ok(answer) => encode(|writer| writer.answer(answer)),
-            Err(error) => encode(|writer| writer.error(error)),
+            Ok(answer) => encode(protocol, |writer| writer.answer(answer)),
+            Err(error) => encode(protocol, |writer| writer.error(error)),
         };
         let total_bytes = self.gathered_bytes + reply.len();
         let kept = if total_bytes > limits.reply_bytes {
-            encode(|writer| writer.error(CommandError::at_limit(OpError::AnswerTooLarge, limits)))
+            encode(protocol, |writer| {
+                writer.error(CommandError::at_limit(OpError::AnswerTooLarge, limits))
+            })
         } else if total_bytes > self.memory_bytes_max {
             "-ERR the reply would exceed this gateway's memory for clients; ask for fewer keys\r\n"
                 .into()
@@ -131,14 +225,22 @@ impl SplitCommand {
 
     /// The reply to the whole command, once all parts have theirs.
     fn merged_reply(&self) -> Bytes {
-        self.error_reply().unwrap_or_else(|| {
-            let merged = match self.merge {
-                Merge::Values => self.merged_values(),
-                Merge::Sum => self.sum(),
-                Merge::Status => self.replies.first().cloned(),
-            };
-            merged.unwrap_or_else(|| b"-ERR a group has sent a malformed reply\r\n".into())
-        })
+        self.error_reply()
+            .or_else(|| self.merge())
+            .unwrap_or_else(|| b"-ERR a group has sent a malformed reply\r\n".into())
+    }
+
+    fn merge(&self) -> Option<Bytes> {
+        let mut merged = Vec::with_capacity(self.gathered_bytes);
+        if self.is_transaction {
+            merged.extend_from_slice(format!("*{}\r\n", self.layouts.len()).as_bytes());
+        }
+
+        let mut unread = &self.replies[..];
+        for layout in &self.layouts {
+            layout.merge(unread.split_off(..layout.part_count)?, &mut merged)?;
+        }
+        Some(merged.into())
     }
 
     /// The error of the first part that has failed. Most errors tell the client that nothing was executed, so the
@@ -154,31 +256,6 @@ impl SplitCommand {
 
     fn may_have_written(&self) -> bool {
         self.writes && self.replies.iter().any(|it| !it.starts_with(b"-") || is_unknown_result(it))
-    }
-
-    fn sum(&self) -> Option<Bytes> {
-        let sum: i64 = self.replies.iter().map(|it| split_line(it)?.0).sum::<Option<i64>>()?;
-        Some(encode(|writer| writer.integer(sum)))
-    }
-
-    /// Copies the encoded items of the parts' arrays into one array, in the order of the command's keys.
-    fn merged_values(&self) -> Option<Bytes> {
-        let mut unread: Vec<&[u8]> =
-            self.replies.iter().map(|it| Some(split_line(it)?.1)).collect::<Option<_>>()?;
-
-        let mut merged = format!("*{}\r\n", self.part_of_key.len()).into_bytes();
-        merged.reserve(self.gathered_bytes);
-        for &part in &self.part_of_key {
-            let items = unread[part];
-            // A null has a negative length in RESP2, and no length in RESP3.
-            let (len, after_line) = split_line(items)?;
-            let body_len =
-                len.and_then(|it| usize::try_from(it).ok()).map_or(0, |it| it + "\r\n".len());
-            let rest = after_line.get(body_len..)?;
-            merged.extend_from_slice(&items[..items.len() - rest.len()]);
-            unread[part] = rest;
-        }
-        Some(merged.into())
     }
 }
 
@@ -202,25 +279,25 @@ impl SplitCommands {
         self.0.front().is_some_and(SplitCommand::may_have_written)
     }
 
-    /// Records the result of the next part. If that is the last part of its command, returns the command's answer.
+    /// Records the result of the next part. If that is the last part of its command, returns that command with its answer.
     pub(super) fn record(
         &mut self,
         result: Result<&Answer, &CommandError>,
+        protocol: Protocol,
         limits: &SizeLimits,
-    ) -> Option<Answer> {
+    ) -> Option<(CommandId, Answer)> {
         let command = self.0.front_mut().expect("every part belongs to a command");
-        command.record(result, limits);
+        command.record(result, protocol, limits);
         if command.replies.len() < command.part_count {
             return None;
         }
-        self.0.pop_front().map(|it| Answer::Reply(it.merged_reply()))
+        self.0.pop_front().map(|it| (it.id, Answer::Reply(it.merged_reply())))
     }
 }
 
-/// Encodes a reply that is the same in both versions of the protocol.
-fn encode(write: impl FnOnce(&mut Writer<'_>)) -> Bytes {
+fn encode(protocol: Protocol, write: impl FnOnce(&mut Writer<'_>)) -> Bytes {
     let mut out = Vec::new();
-    write(&mut Writer { out: &mut out, protocol: Protocol::Resp2 });
+    write(&mut Writer { out: &mut out, protocol });
     out.into()
 }
 
@@ -247,11 +324,12 @@ mod tests {
         let name = line.split(' ').next().unwrap();
         let writes = matches!(name, "del" | "mset");
         let op = Op::Command { db: 0, protocol: Protocol::Resp3, writes, words };
-        let (mut command, parts) = SplitCommand::new(name, &op, MEMORY_BYTES).unwrap();
+        let (mut command, parts) =
+            SplitCommand::from_command((0, name, &op), MEMORY_BYTES).unwrap();
         assert_eq!(parts.len(), replies.len());
 
         for reply in replies {
-            command.record(Ok(&Answer::Reply(Bytes::from(*reply))), limits);
+            command.record(Ok(&Answer::Reply(Bytes::from(*reply))), Protocol::Resp3, limits);
         }
         String::from_utf8(command.merged_reply().to_vec()).unwrap()
     }
@@ -275,11 +353,11 @@ mod tests {
         let words = ["mget", "a", "b"].into_iter().map(Bytes::from).collect();
         let op = Op::Command { db: 0, protocol: Protocol::Resp3, writes: false, words };
         let mut commands = SplitCommands::default();
-        commands.push(SplitCommand::new("mget", &op, MEMORY_BYTES).unwrap().0);
+        commands.push(SplitCommand::from_command((0, "mget", &op), MEMORY_BYTES).unwrap().0);
 
         let reply = "*1\r\n$5\r\nvalue\r\n";
         for expected_bytes in [reply.len(), 0] {
-            commands.record(Ok(&Answer::Reply(reply.into())), &SizeLimits::FLOOR);
+            commands.record(Ok(&Answer::Reply(reply.into())), Protocol::Resp3, &SizeLimits::FLOOR);
             assert_eq!(commands.gathered_bytes(), expected_bytes);
         }
     }

@@ -29,7 +29,9 @@ use crate::resp::commands::connection::credentials_in;
 use crate::resp::commands::context::{ClientState, Command, Handler, Queued};
 use crate::resp::commands::sentinel;
 use crate::resp::commands::table::{COMMANDS, stand_in_for};
+use crate::resp::cross_slot;
 use crate::resp::parse::Parser;
+use crate::resp::pipeline::split::{Parts, SplitCommand};
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::announcer::PEER_TIMEOUT;
 use crate::resp::server_state::awaited::BARRIER_MAX;
@@ -55,6 +57,8 @@ pub(super) enum Route {
     Pipeline(&'static DataCommand),
     /// It is a step of a transaction that joins the pipeline.
     PipelinedTransaction,
+    /// It is the `EXEC` of a transaction across slots, whose parts begin a new pipeline.
+    SplitTransaction(Box<(SplitCommand, Parts)>),
     /// It is a data command that blocks if it finds nothing.
     Blocking(Box<WaitingCall>),
     /// The front end executes it, queues it for `EXEC`, or sends it in a request of its own.
@@ -112,7 +116,7 @@ impl Checks<'_> {
         self.wait_for_fence(command)?;
 
         let route = self.route(command);
-        if matches!(route, Route::Blocking(_) | Route::Alone) {
+        if matches!(route, Route::Blocking(_) | Route::SplitTransaction(_) | Route::Alone) {
             wait_if(!self.pipeline.commands.is_empty(), Reason::EarlierCommands)?;
         }
         if matches!(route, Route::Alone) {
@@ -282,6 +286,9 @@ impl Checks<'_> {
         if let (Handler::Data(data), None) = (row.handler, &self.state.transaction) {
             let call = WaitingCall::of(data, arguments, self.state.db, self.state.protocol);
             return call.map_or(Route::Pipeline(data), |call| Route::Blocking(Box::new(call)));
+        }
+        if let Some(split) = cross_slot::split_transaction(self.front, self.state, row) {
+            return Route::SplitTransaction(Box::new(split));
         }
         let joins = !self.users.changes_users
             && self.pipeline.takes_transaction_step(

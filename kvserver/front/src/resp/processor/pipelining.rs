@@ -14,7 +14,9 @@ use oarlock_keyspace::reply::Writer;
 use crate::resp::commands::context::{ClientState, Command, Handler, Mute, Queued, Transaction};
 use crate::resp::commands::pubsub;
 use crate::resp::commands::table::COMMANDS;
+use crate::resp::cross_slot;
 use crate::resp::parse::{Parser, memory_bytes};
+use crate::resp::pipeline::split::{Parts, SplitCommand};
 use crate::resp::pipeline::{Pipeline, Replier, SentPipeline, StoreRequest};
 use crate::resp::rejection::RejectedPipeline;
 use crate::resp::server_state::FrontEnd;
@@ -59,8 +61,10 @@ impl PipelineBuilder {
         self.begin_command(state, offset);
         let channel = pubsub::channel_of(row, &planned.op).cloned();
         let is_muted = state.mute.take();
-        match front.role.split(row.name, &planned.op, &*front.store, &front.memory) {
-            Some(split) => self.commands.push_split(row.id, planned, bytes, is_muted, split),
+        match cross_slot::split_command(front, row, &planned.op) {
+            Some(split) => {
+                self.commands.push_split(split, bytes, planned.answer_bytes_max, is_muted)
+            }
             None => self.commands.push(row.id, planned, bytes, is_muted),
         }
         let mut work = COUNTING_WORK_MAX;
@@ -81,13 +85,8 @@ impl PipelineBuilder {
         let commands = &self.commands;
         let fits = match (row.handler, &state.transaction) {
             (Handler::Exec, Some(transaction)) => {
-                let is_plain = !transaction.is_aborted
-                    && !transaction.ops.is_empty()
-                    && transaction.ops.len() == transaction.commands.len()
-                    && state.watching.keys.is_empty()
-                    && !state.watching.has_failed;
                 let has_company = !commands.is_empty() || parser.unread_bytes() > 0;
-                is_plain
+                state.plain_transaction().is_some()
                     && has_company
                     && commands.is_of_same_group(&transaction.ops, &*front.store)
                     && commands
@@ -137,6 +136,24 @@ impl PipelineBuilder {
             transaction.answer_bytes_max,
         );
         took
+    }
+
+    /// Ends the client's transaction, and adds the parts into which it was `split`. The pipeline must be empty.
+    pub(super) fn push_split_transaction(
+        &mut self,
+        front: &FrontEnd,
+        state: &mut ClientState,
+        offset: u64,
+        split: (SplitCommand, Parts),
+    ) {
+        let transaction = state.transaction.take().expect("the client is inside MULTI");
+        for queued in &transaction.commands {
+            front.stats.count_call(queued.id(), Duration::ZERO, None);
+        }
+
+        self.begin_command(state, offset);
+        let Transaction { argument_bytes, answer_bytes_max, .. } = transaction;
+        self.commands.push_split(split, argument_bytes, answer_bytes_max, state.mute.take());
     }
 
     fn begin_command(&mut self, state: &mut ClientState, offset: u64) {

@@ -6,15 +6,12 @@ use std::task::Waker;
 use crossbeam_channel::Receiver;
 use oarlock_keyspace::commands::{CommandResult, Group};
 use oarlock_keyspace::users::PasswordHash;
-use oarlock_keyspace::{Bytes, Op, Protocol};
+use oarlock_keyspace::{Bytes, Protocol};
 
-use super::account::MemoryAccount;
 use super::clients::Client;
 use super::saving::Piece;
 use super::subscriptions::Topic;
 use super::users::{KnownUsers, Login, PasswordCheck};
-use crate::resp::Store;
-use crate::resp::pipeline::split::SplitCommand;
 
 /// The defaults are those of a node. The other implementation is in `gateway::role`. No method may block.
 pub(in crate::resp) trait Role: Send + Sync {
@@ -45,16 +42,9 @@ pub(in crate::resp) trait Role: Send + Sync {
         false
     }
 
-    /// Splits the command with this name, if it must be executed as several operations. A command in a transaction is
-    /// never split.
-    fn split(
-        &self,
-        _name: &str,
-        _op: &Op,
-        _store: &dyn Store,
-        _memory: &MemoryAccount,
-    ) -> Option<(SplitCommand, Vec<Op>)> {
-        None
+    /// Whether this role splits a transaction of cache commands if its keys are in several slots.
+    fn may_split_transactions(&self) -> bool {
+        false
     }
 
     /// Whether a client may keep its subscription to `name` after its permissions have changed.
