@@ -127,6 +127,25 @@ fn only_a_transaction_across_slots_is_split_and_it_fails_as_a_whole() {
 }
 
 #[virtual_time::test]
+fn a_split_transaction_that_a_full_store_refuses_does_not_prolong_the_old_values() {
+    let (nodes, _) = cluster_of(2);
+    let gateway = Gateway::to(&nodes, "--split-writes");
+    let mut redis = gateway.redis();
+    for line in ["SET a old EX 100", "SET b old EX 100", "CONFIG SET maxmemory 1"] {
+        execute(&mut redis, line);
+    }
+
+    for line in ["MULTI", "MSET a longer-value b longer-value", "EXPIRE a 3600", "EXPIRE b 3600"] {
+        execute(&mut redis, line);
+    }
+    let error = query::<()>(&mut redis, "EXEC").unwrap_err();
+    assert!(error.code() == Some("EXECABORT") && error.to_string().contains("OOM"), "{error}");
+    for key in ["a", "b"] {
+        assert!(redis.ttl::<_, i64>(key).unwrap() <= 100);
+    }
+}
+
+#[virtual_time::test]
 fn a_split_command_keeps_its_place_in_a_pipeline_that_is_postponed() {
     let (_nodes, gateway) = cluster_of(2);
     let [mut admin, mut redis] = [gateway.redis(), gateway.redis()];

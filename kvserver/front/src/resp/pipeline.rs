@@ -162,7 +162,11 @@ impl Pipeline {
 
     /// Whether one group executes `ops` and all commands so far. A pipeline with a transaction stays within
     /// one group, so that the transaction is executed after all commands before it, and before all later ones.
+    /// A split transaction is an exception, so it has its pipeline to itself.
     pub(super) fn is_of_same_group(&self, ops: &[Op], store: &dyn Store) -> bool {
+        if self.transactions.is_split() {
+            return false;
+        }
         let group = store.destination_of(ops);
         let compared =
             if self.transactions.joined.is_empty() { &self.ops[..] } else { &self.ops[..1] };
@@ -188,7 +192,7 @@ impl Pipeline {
         self.bytes += bytes;
         self.answer_bytes_max = self.answer_bytes_max.saturating_add(answer_bytes_max);
         let positions = self.ops.len() - ops..self.ops.len();
-        let before = mem::take(&mut self.transactions.open);
+        let before = Some(mem::take(&mut self.transactions.open));
         self.transactions.joined.push(Joined { positions, before });
     }
 
@@ -215,6 +219,12 @@ impl Pipeline {
     ) {
         self.bytes += bytes + parts.len() * size_of::<Op>();
         self.answer_bytes_max = self.answer_bytes_max.saturating_add(answer_bytes_max);
+
+        let mut start = self.ops.len();
+        for len in split.transaction_lens() {
+            self.transactions.joined.push(Joined { positions: start..start + len, before: None });
+            start += len;
+        }
         for (id, op) in parts {
             self.writes |= !op.is_read();
             self.ops.push(op);
@@ -377,21 +387,22 @@ impl SentPipeline {
         replier: &mut Replier<'_>,
     ) {
         let mut joined = self.transactions.take_first(count).into_iter().peekable();
-        let mut refused_end = 0;
+        // The error and the end of the last transaction, if the store has refused it as a whole.
+        let mut refused = None;
         for (nth, command) in self.commands.drain(..count).enumerate() {
-            if let Some(transaction) = joined.next_if(|it| it.positions.start == nth)
-                && !replier.begin_transaction(&transaction, result_of(nth))
-            {
-                refused_end = transaction.positions.end;
+            if let Some(transaction) = joined.next_if(|it| it.positions.start == nth) {
+                let error = replier.begin_transaction(&transaction, result_of(nth));
+                refused = error.map(|error| (error, transaction.positions.end));
             }
+            let refusal = refused.as_ref().filter(|(_, end)| nth < *end).map(|(error, _)| error);
+
             if command.is_part {
+                let result = refusal.map_or_else(|| result_of(nth), Err);
                 let protocol = replier.writer.protocol;
-                if let Some((id, answer)) =
-                    self.splits.record(result_of(nth), protocol, replier.limits)
-                {
+                if let Some((id, answer)) = self.splits.record(result, protocol, replier.limits) {
                     replier.reply(AwaitedCommand { id, ..command }, Ok(&answer));
                 }
-            } else if nth >= refused_end {
+            } else if refusal.is_none() {
                 replier.reply(command, result_of(nth));
             }
         }
@@ -498,22 +509,24 @@ impl Replier<'_> {
     /// Writes the start of a transaction's replies: those to `MULTI` and the queued commands, and
     /// then the array header of the `EXEC` reply. `result` is the result of the first command. If
     /// it shows that the whole transaction has failed, writes an error instead of the header, and
-    /// returns false.
+    /// returns that error. Nothing is written for a share of a split transaction.
     fn begin_transaction(
         &mut self,
         transaction: &Joined,
         result: Result<&Answer, &CommandError>,
-    ) -> bool {
-        self.writer.out.extend_from_slice(&transaction.before.bytes);
+    ) -> Option<CommandError> {
         let error =
             result.map_or_else(|error| Some(error.clone()), |it| refusal_of(it, self.limits));
-        let Some(error) = error else {
-            self.writer.array(transaction.positions.len());
-            return true;
-        };
-        self.stats.count_rejection(None, error.code());
-        self.writer.error(error);
-        false
+        if let Some(before) = &transaction.before {
+            self.writer.out.extend_from_slice(&before.bytes);
+            if let Some(error) = &error {
+                self.stats.count_rejection(None, error.code());
+                self.writer.error(error);
+            } else {
+                self.writer.array(transaction.positions.len());
+            }
+        }
+        error
     }
 }
 

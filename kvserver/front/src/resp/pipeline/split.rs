@@ -1,5 +1,7 @@
-//! Splits a multi-key read, delete or `MSET` into one *part* for each hash slot, and merges the parts' replies. A
-//! transaction of cache commands can be split too: its parts are those of its commands, and it is then not atomic.
+//! Splits a multi-key read, delete or `MSET` into one *part* for each hash slot, and merges the parts' replies.
+//!
+//! A transaction of cache commands can be split too. Its parts are those of its commands, and the parts of each slot
+//! form a transaction of their own. Otherwise an `EXPIRE` could prolong an old value whose replacement was refused.
 //!
 //! The parts join the client's pipeline as ordinary commands. The router therefore sends them in parallel, with one
 //! request to each group, and the nodes need not know that they belong together.
@@ -12,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use oarlock_keyspace::commands::{CommandError, CommandId};
 use oarlock_keyspace::reply::Writer;
-use oarlock_keyspace::{Answer, Bytes, Op, OpError, Protocol, SizeLimits, key_slot};
+use oarlock_keyspace::{Answer, Bytes, Op, OpError, Protocol, SizeLimits, key_slot, keys_of};
 
 /// The commands that can be split, and how their replies are merged.
 const SPLITTABLE: [(&str, Merge); 6] = [
@@ -24,8 +26,8 @@ const SPLITTABLE: [(&str, Merge); 6] = [
     ("mset", Merge::First),
 ];
 
-/// The single-key commands that a split transaction may contain, besides those above. They are what a cache needs. The
-/// transactions of queues and locks depend on their atomicity, so a transaction with any other command is not split.
+/// The single-key commands that a split transaction may contain, besides those above. They are what a cache needs. A
+/// queue's transactions depend on their atomicity, and contain other commands, so they are never split.
 const CACHE_COMMANDS: [&str; 6] = ["get", "set", "setex", "psetex", "expire", "pexpire"];
 
 #[derive(Clone, Copy, Debug)]
@@ -47,14 +49,31 @@ struct Layout {
     part_count: usize,
 }
 
+/// What was split.
+#[derive(Debug)]
+enum Shape {
+    Command(Layout),
+    /// There is one layout for each command, and one origin for each part.
+    Transaction {
+        layouts: Vec<Layout>,
+        origins: Vec<Origin>,
+    },
+}
+
+/// Where a part of a transaction comes from.
+#[derive(Debug)]
+struct Origin {
+    slot: u16,
+    /// The position of the part before the parts were sorted by slot.
+    index: usize,
+}
+
 /// A command or a transaction that was split, and the replies that its parts have got so far.
 #[derive(Debug)]
 pub(in crate::resp) struct SplitCommand {
     /// The command that gets the merged reply. For a transaction, that is `EXEC`.
     id: CommandId,
-    /// One layout for a command, or one for each command of a transaction.
-    layouts: Vec<Layout>,
-    is_transaction: bool,
+    shape: Shape,
     writes: bool,
     part_count: usize,
     /// The encoded replies to the first parts, and their total size.
@@ -158,41 +177,59 @@ impl Layout {
 }
 
 impl SplitCommand {
-    /// Splits one command, which is given by its ID, its name and its operation. Returns `None` if it cannot be split.
+    /// Splits `op`, which carries the command with this `id` and `name`. Returns `None` if it cannot be split.
     /// `memory_bytes_max` is the memory budget of all clients of this process.
     pub(in crate::resp) fn from_command(
-        command: (CommandId, &str, &Op),
+        (id, name, op): (CommandId, &str, &Op),
         memory_bytes_max: usize,
     ) -> Option<(Self, Parts)> {
-        let (split, parts) = Self::from_transaction(command.0, [command], memory_bytes_max)?;
-        Some((Self { is_transaction: false, ..split }, parts))
+        let (layout, ops) = Layout::split(name, op)?;
+        let parts: Parts = ops.into_iter().map(|op| (id, op)).collect();
+        Some((Self::new(id, Shape::Command(layout), &parts, memory_bytes_max), parts))
     }
 
-    /// Like [`from_command`](Self::from_command), for the `commands` of a transaction. `id` is that of `EXEC`.
+    /// Like [`from_command`](Self::from_command), for the `commands` of a transaction. `id` is that of `EXEC`. The
+    /// parts are sorted by slot, and keep their order within each slot.
     pub(in crate::resp) fn from_transaction<'a>(
         id: CommandId,
-        commands: impl IntoIterator<Item = (CommandId, &'a str, &'a Op)>,
+        commands: impl Iterator<Item = (CommandId, &'a str, &'a Op)>,
         memory_bytes_max: usize,
     ) -> Option<(Self, Parts)> {
         let mut layouts = Vec::new();
-        let mut parts = Parts::new();
+        let mut parts = Vec::new();
         for (id, name, op) in commands {
             let (layout, ops) = Layout::split(name, op)?;
             layouts.push(layout);
-            parts.extend(ops.into_iter().map(|op| (id, op)));
+            for op in ops {
+                let origin = Origin { slot: key_slot(keys_of(&op).first()?), index: parts.len() };
+                parts.push((origin, (id, op)));
+            }
         }
+        parts.sort_by_key(|(origin, _)| origin.slot);
 
-        let split = Self {
+        let (origins, parts): (_, Parts) = parts.into_iter().unzip();
+        Some((
+            Self::new(id, Shape::Transaction { layouts, origins }, &parts, memory_bytes_max),
+            parts,
+        ))
+    }
+
+    fn new(id: CommandId, shape: Shape, parts: &Parts, memory_bytes_max: usize) -> Self {
+        Self {
             id,
-            layouts,
-            is_transaction: true,
+            shape,
             writes: parts.iter().any(|(_, op)| !op.is_read()),
             part_count: parts.len(),
             replies: Vec::new(),
             gathered_bytes: 0,
             memory_bytes_max,
-        };
-        Some((split, parts))
+        }
+    }
+
+    /// The number of parts in each of the transactions that the parts form. It is empty for a single command.
+    pub(super) fn transaction_lens(&self) -> Vec<usize> {
+        let Shape::Transaction { origins, .. } = &self.shape else { return Vec::new() };
+        origins.chunk_by(|a, b| a.slot == b.slot).map(<[_]>::len).collect()
     }
 
     /// Records the result of the next part. The parts together are held to the size limits of one reply, because each
@@ -232,13 +269,20 @@ impl SplitCommand {
 
     fn merge(&self) -> Option<Bytes> {
         let mut merged = Vec::with_capacity(self.gathered_bytes);
-        if self.is_transaction {
-            merged.extend_from_slice(format!("*{}\r\n", self.layouts.len()).as_bytes());
-        }
+        match &self.shape {
+            Shape::Command(layout) => layout.merge(&self.replies, &mut merged)?,
+            Shape::Transaction { layouts, origins } => {
+                let mut replies = self.replies.clone();
+                for (origin, reply) in origins.iter().zip(&self.replies) {
+                    replies[origin.index] = reply.clone();
+                }
 
-        let mut unread = &self.replies[..];
-        for layout in &self.layouts {
-            layout.merge(unread.split_off(..layout.part_count)?, &mut merged)?;
+                merged.extend_from_slice(format!("*{}\r\n", layouts.len()).as_bytes());
+                let mut unread = &replies[..];
+                for layout in layouts {
+                    layout.merge(unread.split_off(..layout.part_count)?, &mut merged)?;
+                }
+            }
         }
         Some(merged.into())
     }

@@ -21,8 +21,9 @@ pub(super) struct HeldReplies {
 pub(super) struct Joined {
     /// Where its commands stand among those of the pipeline that have no reply.
     pub(super) positions: Range<usize>,
-    /// The replies that come before that of its `EXEC`.
-    pub(super) before: HeldReplies,
+    /// The replies that come before that of its `EXEC`. It is `None` for one slot's share of a
+    /// [split](super::split) transaction, which has no reply of its own.
+    pub(super) before: Option<HeldReplies>,
 }
 
 /// The transactions of a pipeline.
@@ -36,8 +37,16 @@ pub(super) struct Transactions {
 impl Transactions {
     /// How many replies the client awaits for a pipeline with these transactions and this many operations.
     pub(super) fn replies_for(&self, ops: usize) -> usize {
-        let with = |replies, it: &Joined| replies - it.positions.len() + it.before.count + 1;
+        let with = |replies, it: &Joined| match &it.before {
+            Some(before) => replies - it.positions.len() + before.count + 1,
+            None => replies,
+        };
         self.joined.iter().fold(ops, with) + self.open.count
+    }
+
+    /// Whether the pipeline holds a split transaction. It then holds no other command.
+    pub(super) fn is_split(&self) -> bool {
+        self.joined.first().is_some_and(|it| it.before.is_none())
     }
 
     /// The index ranges of the transactions within a request that contains only some of the
