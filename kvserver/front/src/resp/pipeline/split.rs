@@ -248,7 +248,7 @@ impl SplitCommand {
         let total_bytes = self.gathered_bytes + reply.len();
         let kept = if total_bytes > limits.reply_bytes {
             encode(protocol, |writer| {
-                writer.error(CommandError::at_limit(OpError::AnswerTooLarge, limits))
+                writer.error(CommandError::at_limit(OpError::AnswerTooLarge, limits));
             })
         } else if total_bytes > self.memory_bytes_max {
             "-ERR the reply would exceed this gateway's memory for clients; ask for fewer keys\r\n"

@@ -63,7 +63,7 @@ impl PipelineBuilder {
         let is_muted = state.mute.take();
         match cross_slot::split_command(front, row, &planned.op) {
             Some(split) => {
-                self.commands.push_split(split, bytes, planned.answer_bytes_max, is_muted)
+                self.commands.push_split(split, bytes, planned.answer_bytes_max, is_muted);
             }
             None => self.commands.push(row.id, planned, bytes, is_muted),
         }
