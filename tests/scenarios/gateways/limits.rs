@@ -171,6 +171,16 @@ fn a_message_above_the_reply_limit_disconnects_subscribers_only_if_one_needs_it(
     assert_eq!(receive(&mut subscriber), Ok(512 << 10));
     assert_eq!(receive(&mut subscriber), Ok(256 << 10));
 
+    // The gateway's long poll expires during the pause. Its next one skips the first message, and finds a long reply
+    // behind it.
+    gateway.process.signal(Signal::STOP);
+    sleep(Duration::from_secs(1));
+    publisher.publish::<_, _, ()>("other", &oversized).unwrap();
+    publisher.publish::<_, _, ()>("news", vec![b'x'; 256 << 10]).unwrap();
+    sleep(Duration::from_millis(200));
+    gateway.process.signal(Signal::CONT);
+    assert_eq!(receive(&mut subscriber), Ok(256 << 10));
+
     publisher.publish::<_, _, ()>("news", &oversized).unwrap();
     let error = receive(&mut subscriber).unwrap_err();
     assert!(error.is_io_error() && !error.is_timeout(), "{error}");

@@ -175,6 +175,14 @@ impl FeedBatch {
         self.events.last().is_some_and(|events| events.messages.iter().any(|it| it.is_empty()))
     }
 
+    /// A batch without events that advances the reader's cursor to just before the first entry of this one, unless the
+    /// cursor is already there.
+    pub fn before_first_entry(&self) -> Option<Self> {
+        let through = self.events.first()?.index - 1;
+        let advance = Self { through, events: Vec::new(), is_cut_short: true, ..*self };
+        (through > self.after).then_some(advance)
+    }
+
     /// A shorter batch, for a reader that has no memory for this one. Returns `None` if this one has no events.
     ///
     /// Only the last entry can be much larger than `BATCH_BYTES`, so that entry is left for the next poll. If it is

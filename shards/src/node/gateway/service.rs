@@ -199,7 +199,12 @@ impl GatewayService {
             let encode = |batch: &FeedBatch| user.select(batch, selection)?.encode(LEVEL_MIN).ok();
             let Some(encoded) = encode(batch) else { return };
             if must_be_short && encoded.len() > URGENT_BYTES_MAX {
-                reply.deny(Denial::new("the reply is too long for the urgent lane"));
+                // After a denial, the gateway repeats the poll without a filter. Its cursor must first pass the entries
+                // that the filter has skipped, because one of those may be too large for it.
+                match batch.before_first_entry() {
+                    Some(advance) => reply.complete(encode(&advance)),
+                    None => reply.deny(Denial::new("the reply is too long for the urgent lane")),
+                }
             } else if encoded.len() > bytes_max {
                 reply.complete(
                     shorten_feed_batch(batch, encoded.len(), bytes_max).and_then(|it| encode(&it)),
