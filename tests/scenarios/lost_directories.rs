@@ -3,11 +3,16 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use oarlock_processes::Process;
 use redis::Commands as _;
 
-use crate::support::processes::{Nodes, Start, oarlock, run, run_ok, wait_for};
+use crate::support::processes::{
+    Nodes, Start, host_of, is_simulated, oarlock, run, run_ok, wait_for,
+};
+
+const SLOW_SYNC: Duration = Duration::from_millis(500);
 
 /// The health issue that keeps node `id` from taking part, if the node reports one.
 fn trouble(nodes: &Nodes, id: usize) -> Option<String> {
@@ -21,16 +26,7 @@ fn trouble(nodes: &Nodes, id: usize) -> Option<String> {
 fn founded() -> (Nodes, usize) {
     let nodes = Nodes::start();
     let _: () = nodes.redis(1).set("key", "value").expect("a cluster that works");
-    for id in 1..=3 {
-        wait_for("the log", || {
-            let status = nodes.status(id)?;
-            let members = status["members"].as_array()?.clone();
-            members
-                .iter()
-                .all(|member| member["status"]["last_applied"].as_u64() >= Some(3))
-                .then_some(())
-        });
-    }
+    nodes.wait_until_stored();
     let leader = nodes.leader();
     (nodes, leader)
 }
@@ -111,20 +107,18 @@ fn a_node_detects_that_its_directory_was_rolled_back_to_an_older_copy() {
     let (dir, copy) = (nodes.dir_of(id), nodes.dir_of(id).with_extension("copy"));
     let copied = Command::new("cp").arg("-r").args([&dir, &copy]).status().expect("cp runs");
     assert!(copied.success());
+
+    // With a slow disk, the node applies the writes long before it acknowledges them. Only the loss
+    // of an acknowledged entry is a rollback.
+    if is_simulated() {
+        host_of(id).change_disk(|disk| disk.sync_time = SLOW_SYNC..SLOW_SYNC * 2);
+    }
     nodes.start_node(id);
     let mut redis = nodes.redis(leader);
     for i in 0..20 {
         let _: () = redis.set(i, i).expect("a cluster that works");
     }
-    let has_all = || {
-        let status = nodes.status(id)?;
-        let members = status["members"].as_array()?.clone();
-        members
-            .iter()
-            .all(|member| member["status"]["last_applied"].as_u64() >= Some(23))
-            .then_some(())
-    };
-    wait_for("the log", has_all);
+    nodes.wait_until_stored();
     nodes.kill(id);
     fs::remove_dir_all(&dir).expect("its directory");
     fs::rename(&copy, &dir).expect("the copy");

@@ -46,11 +46,7 @@ fn a_broken_node_is_replaced_by_a_new_one_and_nothing_acknowledged_is_lost() {
     for number in 0..50 {
         let () = connection.set(format!("before-{number}"), &value).unwrap();
     }
-    wait_for("node 2 has it all", || {
-        let status = nodes.status(2)?;
-        let applied = |id: usize| status["members"][id]["status"]["last_applied"].as_u64();
-        (applied(0)? == applied(1)?).then_some(())
-    });
+    nodes.wait_until_stored();
     nodes.kill(2);
     damage(&nodes.dir_of(2));
     let refused = run_err(&strs(&args(&nodes, 2)));
@@ -156,15 +152,12 @@ fn a_survivor_of_a_lost_cluster_starts_a_new_cluster_with_all_its_data() {
     for number in 0..50 {
         wait_for("writes", || connection.set::<_, _, ()>(number, number).ok());
     }
-    wait_for("node 2 has it all", || {
-        let status = nodes.status(2)?;
-        let applied = |id: usize| status["members"][id]["status"]["last_applied"].as_u64();
-        (applied(1)? >= applied(0)?.max(applied(2)?)).then_some(())
-    });
+    nodes.wait_until_stored();
+    let follower = nodes.leader() % 3 + 1;
     (1..=3).for_each(|id| nodes.kill(id));
     let four = nodes.new_place();
     let dir = nodes.dir_of(four).display().to_string();
-    fs::rename(nodes.dir_of(2), &dir).unwrap();
+    fs::rename(nodes.dir_of(follower), &dir).unwrap();
 
     let first = nodes.member(four);
     let error = run_err(&["log", "new-cluster", &dir, &first.replace("4=", "3=")]);

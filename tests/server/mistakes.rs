@@ -95,11 +95,7 @@ fn a_damaged_log_is_named_and_left_as_it_is() {
         let () = redis::Commands::set(&mut connection, format!("key-{number}"), "x".repeat(200))
             .unwrap();
     }
-    wait_for("node 2 has it all", || {
-        let status = nodes.status(2)?;
-        let applied = |id: usize| status["members"][id]["status"]["last_applied"].as_u64();
-        (applied(0)? == applied(1)?).then_some(())
-    });
+    nodes.wait_until_stored();
     nodes.kill(2);
     let dir = nodes.dir_of(2);
     let mut files: Vec<_> =

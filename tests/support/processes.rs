@@ -159,6 +159,25 @@ impl Nodes {
         });
     }
 
+    /// Waits until every follower has the leader's current log on its disk, and has acknowledged it.
+    ///
+    /// A test that then kills a node and relies on its directory needs this. The applied index does
+    /// not show it, because a node applies committed entries before its own sync has finished.
+    pub(crate) fn wait_until_stored(&self) {
+        let leaders_status = || {
+            let leader = self.leader();
+            Some(member_status(&self.status(leader)?, leader).clone())
+        };
+        let last_index = wait_for("the last index", || leaders_status()?["last_index"].as_u64());
+
+        wait_for("the followers have stored the log", || {
+            let status = leaders_status()?;
+            let mut followers =
+                status["members"].as_array()?.iter().filter(|it| it["id"] != status["id"]);
+            followers.all(|it| it["match_index"].as_u64() >= Some(last_index)).then_some(())
+        });
+    }
+
     /// Starts three new nodes, with their directories in `dir`.
     pub(crate) fn start_in(dir: tempfile::TempDir, start: Start) -> Self {
         Self::start_on(None, dir, start)
