@@ -1,7 +1,8 @@
 //! A gateway splits multi-key commands whose keys are in several hash slots.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::thread::sleep;
+use std::thread::{self, sleep};
 use std::time::Duration;
 
 use oarlock_processes::{Proxy, Route, free_addr};
@@ -60,6 +61,9 @@ fn split_writes_lets_mset_span_slots_but_no_script_and_no_transaction_of_a_queue
     assert_eq!(query(&mut redis, "MSET a 1 b 2 c 3 {a}2 4 a 5"), Ok(Value::Okay));
     let error = query::<()>(&mut redis, "MSET a 6 b 7 c").unwrap_err();
     assert_eq!(error.detail(), Some("wrong number of arguments for 'mset' command"));
+    execute(&mut redis, "MULTI");
+    assert_eq!(query::<()>(&mut redis, "MSET a 6 b 7 c"), Err(error));
+    assert_eq!(query::<()>(&mut redis, "EXEC").unwrap_err().code(), Some("EXECABORT"));
 
     let msetnx = query::<()>(&mut redis, "MSETNX d 1 e 2");
     let script = query::<()>(&mut redis, "EVAL return(1) 2 a b");
@@ -143,6 +147,47 @@ fn a_split_transaction_that_a_full_store_refuses_does_not_prolong_the_old_values
     for key in ["a", "b"] {
         assert!(redis.ttl::<_, i64>(key).unwrap() <= 100);
     }
+}
+
+#[virtual_time::test]
+fn split_transactions_take_effect_once_while_slots_migrate_and_nodes_crash() {
+    let (mut nodes, _) = cluster_of(2);
+    let gateway = Gateway::to(&nodes, "--split-writes");
+    let mut redis = gateway.redis();
+    let keys: Vec<_> = (0..20).map(|nth| format!("key{nth}")).collect();
+    let is_over = AtomicBool::new(false);
+
+    // Each transaction returns the values that it replaces. If a slot's share ran twice, or not at
+    // all, one of them would not be that of the previous round.
+    let write_rounds = || {
+        let mut previous = None;
+        for round in (0_u64..).take_while(|_| !is_over.load(Ordering::SeqCst)) {
+            let mut transaction = redis::pipe();
+            transaction.atomic().cmd("MGET").arg(&keys);
+            for key in &keys {
+                transaction.set(key, round).ignore().expire(key, 3600).ignore();
+            }
+            let (replaced,): (Vec<Option<u64>>,) = transaction.query(&mut redis).unwrap();
+            assert_eq!(replaced, vec![previous; keys.len()]);
+            previous = Some(round);
+            sleep(Duration::from_millis(20));
+        }
+        previous
+    };
+
+    let last_round = thread::scope(|scope| {
+        let writer = scope.spawn(write_rounds);
+        run_at(&nodes, 1, "group add");
+        for id in 1..=3 {
+            nodes.kill(id);
+            sleep(Duration::from_secs(2));
+            nodes.start_node(id);
+            sleep(Duration::from_secs(2));
+        }
+        is_over.store(true, Ordering::SeqCst);
+        writer.join().unwrap()
+    });
+    assert!(last_round > Some(50), "{last_round:?}");
 }
 
 #[virtual_time::test]

@@ -23,7 +23,7 @@
 //! | `naming` | the calls by which they name one master to Sentinel clients |
 //! | `pipeline` | turns one client's pipelined commands into one request to the store |
 //! | `commands` | the command table, transactions, and the commands about connection and node |
-//! | `cross_slot` | records the commands that several groups would refuse |
+//! | `cross_slot` | decides whether a command across hash slots is split, and records those that are not |
 //! | `rejection` | rejects the rest of a pipeline after an error that clients retry |
 //! | `processor` | one client's commands and replies, without a socket and without blocking |
 //! | `blocking` | a blocking connection, for programs that bring their own sockets |

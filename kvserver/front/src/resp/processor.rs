@@ -69,7 +69,6 @@ use super::commands::table::COMMANDS;
 use super::commands::transactions::{self, TransactionStep};
 use super::parse::{ParseLimits, Parser, TooLarge, has_oversized_argument, memory_bytes};
 use super::pipeline::StoreRequest;
-use super::pipeline::split::lacks_last_value;
 use super::server_state::FrontEnd;
 use super::server_state::clients::{Blocking, Client};
 use super::server_state::drops::DropReason;
@@ -308,12 +307,6 @@ impl CommandProcessor {
         let value_bytes_max = self.state.limits.value_bytes;
         if bytes > value_bytes_max && has_oversized_argument(&arguments, value_bytes_max) {
             self.pending = Some(Pending::too_large(TooLarge::Argument, &self.state));
-            return None;
-        }
-
-        // Such a command cannot be split, so the router would refuse it with `CROSSSLOT` before the store parses it.
-        if lacks_last_value(row.name, &arguments) && self.front.role.may_split(row.name) {
-            self.pending = Some(Pending::Failed(row.id, CommandError::WrongArity(row.name)));
             return None;
         }
 

@@ -5,10 +5,10 @@
 //! second that it may write without waiting. A client that writes little, such as one that renews a
 //! lock, is therefore not delayed either.
 
+use std::iter;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::commands::Scope;
-use oarlock_keyspace::{Bytes, key_slot, scope_of};
+use oarlock_keyspace::{Bytes, key_slot, keys_of};
 
 use super::pending::ParsedCommand;
 use crate::resp::commands::context::{ClientState, Command, Handler, Transaction, may_add_data};
@@ -87,12 +87,17 @@ pub(super) fn holds_until(
     if !state.has_eviction_policy {
         return None;
     }
-    let slot = match (row.handler, &state.transaction) {
-        (Handler::Exec, Some(transaction)) => growing_slot(transaction)?,
-        (Handler::Data(_), None) => slot_grown_by(row, arguments)?,
-        _ => return None,
-    };
-    holds_slot_until(front, state, slot)
+
+    // A write goes to the group of its first key, unless it is split over several groups.
+    let slots_max = if front.role.may_split_transactions() { usize::MAX } else { 1 };
+    let holds = |slot| holds_slot_until(front, state, slot);
+    match (row.handler, &state.transaction) {
+        (Handler::Exec, Some(transaction)) => {
+            growing_slots(transaction)?.take(slots_max).find_map(holds)
+        }
+        (Handler::Data(_), None) => slots_grown_by(row, arguments)?.take(slots_max).find_map(holds),
+        _ => None,
+    }
 }
 
 fn holds_slot_until(front: &FrontEnd, state: &ClientState, slot: u16) -> Option<Instant> {
@@ -131,7 +136,8 @@ pub(in crate::resp) fn expected_write_bytes(
     (known_bytes >= bytes_min).then_some(known_bytes + command_guess + transaction_guess)
 }
 
-/// Whether the command or transaction that is arriving would wait for eviction now.
+/// Whether the command or transaction that is arriving would wait for eviction now. This is asked
+/// after each read from the socket, so it looks only at the first key.
 pub(in crate::resp) fn would_await_eviction(
     front: &FrontEnd,
     state: &ClientState,
@@ -139,24 +145,25 @@ pub(in crate::resp) fn would_await_eviction(
 ) -> bool {
     let command_slot = || {
         let arguments = &parser.partial_command()?.arguments;
-        slot_grown_by(COMMANDS.find(arguments.first()?)?, arguments)
+        slots_grown_by(COMMANDS.find(arguments.first()?)?, arguments)?.next()
     };
-    let slot = state.transaction.as_ref().and_then(growing_slot).or_else(command_slot);
+    let slot =
+        state.transaction.as_ref().and_then(|it| growing_slots(it)?.next()).or_else(command_slot);
     slot.and_then(|slot| holds_slot_until(front, state, slot)).is_some()
 }
 
-/// The hash slot to which `command` may add data, or `None` if it adds none. A command without a
-/// key counts for slot 0, because that slot's group executes it.
-fn slot_grown_by(command: &Command, arguments: &[Bytes]) -> Option<u16> {
-    may_add_data(command, arguments)
-        .then(|| command.keys_in(arguments).next().map_or(0, |key| key_slot(key)))
+/// The hash slots to which `command` may add data, or `None` if it adds none.
+fn slots_grown_by(command: &Command, arguments: &[Bytes]) -> Option<impl Iterator<Item = u16>> {
+    may_add_data(command, arguments).then(|| slots_of(command.keys_in(arguments).map(|key| &**key)))
 }
 
-/// Like `slot_grown_by`, for a transaction.
-fn growing_slot(transaction: &Transaction) -> Option<u16> {
-    let slot = transaction.ops.iter().find_map(|op| match scope_of(op) {
-        Ok(Scope::Slot(slot)) => Some(slot),
-        _ => None,
-    });
-    transaction.may_add_data.then_some(slot.unwrap_or(0))
+/// Like `slots_grown_by`, for a transaction.
+fn growing_slots(transaction: &Transaction) -> Option<impl Iterator<Item = u16>> {
+    transaction.may_add_data.then(|| slots_of(transaction.ops.iter().flat_map(keys_of)))
+}
+
+/// The slot of each key. A write without a key counts for slot 0, because that slot's group
+/// executes it.
+fn slots_of<'a>(mut keys: impl Iterator<Item = &'a [u8]>) -> impl Iterator<Item = u16> {
+    iter::once(keys.next().map_or(0, key_slot)).chain(keys.map(key_slot))
 }

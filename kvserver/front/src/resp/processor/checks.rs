@@ -31,7 +31,7 @@ use crate::resp::commands::sentinel;
 use crate::resp::commands::table::{COMMANDS, stand_in_for};
 use crate::resp::cross_slot;
 use crate::resp::parse::Parser;
-use crate::resp::pipeline::split::{Parts, SplitCommand};
+use crate::resp::pipeline::split::{Parts, SplitCommand, lacks_last_value};
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::announcer::PEER_TIMEOUT;
 use crate::resp::server_state::awaited::BARRIER_MAX;
@@ -137,12 +137,15 @@ impl Checks<'_> {
         Ok(self.front.role.check_is_served(command.row.group)?)
     }
 
-    #[expect(clippy::unused_self, reason = "all checks have the same form")]
-    fn check_arity(&self, command: &ParsedCommand) -> Verdict {
-        if command.row.accepts(command.arguments.len()) {
+    fn check_arity(&self, ParsedCommand { row, arguments, .. }: &ParsedCommand) -> Verdict {
+        // The store normally finds the missing value of an `MSET`. But such a command cannot be
+        // split, so the router would refuse it with `CROSSSLOT` before the store parses it.
+        let is_unsplittable =
+            lacks_last_value(row.name, arguments) && self.front.role.may_split(row.name);
+        if row.accepts(arguments.len()) && !is_unsplittable {
             Ok(())
         } else {
-            Err(CommandError::WrongArity(command.row.name).into())
+            Err(CommandError::WrongArity(row.name).into())
         }
     }
 

@@ -8,6 +8,9 @@ use super::memory::{MIB, bulk, connect, set};
 use super::port::{Port, exchange, expect_replies, read_all};
 use super::*;
 use crate::pauses::LATE_AFTER;
+use crate::resp::processor::{CommandProcessor, Next};
+use crate::resp::server_state::role::Role;
+use crate::resp::server_state::subscriptions::Subscriptions;
 
 /// A port whose writers wait for the eviction of keys. Its key `v` has 1 MiB.
 fn port_with_eviction_behind(threads: usize) -> Port {
@@ -128,4 +131,45 @@ fn an_open_transaction_reserves_nothing_while_the_eviction_of_keys_keeps_up() {
     exchange(&mut client, &format!("MULTI\r\n{}", set('w', 70_000)), "+OK\r\n+QUEUED\r\n");
     exchange(&mut client, "PING\r\n", "+QUEUED\r\n");
     assert_eq!(port.front.memory.reserved.get(), 0);
+}
+
+/// The role of a gateway with `--split-writes`.
+struct SplitsWrites;
+
+impl Role for SplitsWrites {
+    fn may_split_transactions(&self) -> bool {
+        true
+    }
+}
+
+#[virtual_time::test]
+fn a_write_that_may_be_split_waits_for_eviction_in_the_group_of_any_of_its_keys() {
+    let value = "v".repeat(20_000);
+    let mset = format!("MSET a {value} b {value}\r\n");
+    let sets = format!("MULTI\r\nSET a {value}\r\nSET b {value}\r\nEXEC\r\n");
+
+    for write in [format!("MULTI\r\n{mset}EXEC\r\n"), mset, sets] {
+        for (key_behind, is_sent) in [("a", false), ("b", false), ("c", true)] {
+            let mut admin = TestClient::at_highest_level();
+            admin.send_lines("CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");
+            let slot = oarlock_keyspace::key_slot(key_behind.as_bytes());
+            admin.store.state.lock().only_slot_behind = Some(slot);
+
+            let front = FrontEnd::with_role(
+                Arc::clone(&admin.store) as Arc<dyn Store>,
+                RespOptions::default(),
+                Box::new(SplitsWrites),
+                Subscriptions::default(),
+            );
+            let client = front.add_client(None, None).unwrap();
+            let mut processor = CommandProcessor::new(front, client);
+            processor.feed(write.as_bytes());
+
+            let now = std::time::Instant::now();
+            let next = std::iter::repeat_with(|| processor.advance(now, &mut Vec::new()))
+                .find(|next| !matches!(next, Next::More));
+            let has_request = matches!(next, Some(Next::Ask(_)));
+            assert_eq!(has_request, is_sent, "{} while {key_behind} is behind", &write[..12]);
+        }
+    }
 }

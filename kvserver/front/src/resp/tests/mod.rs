@@ -74,6 +74,8 @@ struct TestState {
     /// If present, the calls of `catch_up` wait here for the test.
     catching_up: Option<Vec<CaughtUp>>,
     is_eviction_behind: bool,
+    /// If set, eviction is behind only in the group of this slot.
+    only_slot_behind: Option<u16>,
     has_no_leader: bool,
     listens_on_all: bool,
     has_two_groups: bool,
@@ -137,8 +139,10 @@ impl Store for TestStore {
         }
     }
 
-    fn back_pressure_until(&self, _: u16, _: (u64, Waker)) -> Option<Instant> {
-        self.state.lock().is_eviction_behind.then(|| Instant::now() + Duration::from_secs(2))
+    fn back_pressure_until(&self, slot: u16, _: (u64, Waker)) -> Option<Instant> {
+        let state = self.state.lock();
+        let is_behind = state.is_eviction_behind || state.only_slot_behind == Some(slot);
+        is_behind.then(|| Instant::now() + Duration::from_secs(2))
     }
 
     fn last_pause_end(&self, _: Instant) -> Option<Instant> {
