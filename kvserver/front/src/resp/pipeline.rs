@@ -459,18 +459,25 @@ impl SentPipeline {
     /// not be sent again.
     ///
     /// A read that failed with `AnswerTooLarge` may succeed in a request with fewer operations
-    /// before it. So that error is final only for the first read of a request that no other client
-    /// shares, because that read had all the space.
+    /// before it. So that error is final only for the first read or transaction of a request that no
+    /// other client shares, because that one had all the space.
+    ///
+    /// A transaction's results are final only together. Reading some of them again would combine
+    /// values of two different states.
     fn count_final(&self, answers: &[Answer]) -> usize {
         let may_fit_later = |nth: usize, answer: &Answer| {
-            let had_all_room = matches!(self.sharing, Sharing::None | Sharing::Turn) && nth == 0;
+            let had_all_room = || {
+                matches!(self.sharing, Sharing::None | Sharing::Turn)
+                    && nth < self.transactions.end_at_or_after(1)
+            };
             let did_not_fit = matches!(answer, Answer::Error(OpError::AnswerTooLarge));
-            self.again.sharing == Sharing::Reads && did_not_fit && !had_all_room
+            self.again.sharing == Sharing::Reads && did_not_fit && !had_all_room()
         };
         let is_final = |(nth, answer): &(usize, &Answer)| {
             !answer.is_postponed() && !may_fit_later(*nth, answer)
         };
-        answers.iter().enumerate().take_while(is_final).count()
+        let count = answers.iter().enumerate().take_while(is_final).count();
+        self.transactions.start_at_or_before(count)
     }
 }
 

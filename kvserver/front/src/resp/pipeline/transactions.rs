@@ -64,11 +64,18 @@ impl Transactions {
 
     /// The first position at or after `position` that does not split a transaction.
     pub(super) fn end_at_or_after(&self, position: usize) -> usize {
-        let around = self
-            .joined
-            .iter()
-            .find(|it| it.positions.start < position && position < it.positions.end);
-        around.map_or(position, |it| it.positions.end)
+        self.split_by(position).map_or(position, |it| it.end)
+    }
+
+    /// The last position at or before `position` that does not split a transaction.
+    pub(super) fn start_at_or_before(&self, position: usize) -> usize {
+        self.split_by(position).map_or(position, |it| it.start)
+    }
+
+    /// The positions of the transaction that has commands on both sides of `position`.
+    fn split_by(&self, position: usize) -> Option<&Range<usize>> {
+        let begun = self.joined.partition_point(|it| it.positions.start < position);
+        self.joined[..begun].last().map(|it| &it.positions).filter(|it| position < it.end)
     }
 
     /// Takes the transactions among the first `ops` operations, which leave the pipeline.

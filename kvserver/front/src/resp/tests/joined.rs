@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use super::*;
+use crate::resp::processor::{CommandProcessor, Next};
 
 /// A client of a store at `level` that is given batches.
 fn client_at(level: oarlock_keyspace::Level) -> TestClient {
@@ -111,4 +112,37 @@ fn the_rest_of_a_pipeline_is_not_logged_again_for_each_postponed_command() {
     assert!(numbers.eq(1..=920), "{replies}");
     let requests = client.requests();
     assert!(requests.len() > 10 && requests.iter().sum::<usize>() < 3 * 920, "{requests:?}");
+}
+
+/// A node limits its replies to a gateway without regard to transactions.
+#[virtual_time::test]
+fn a_transaction_whose_results_did_not_all_fit_is_read_again_as_a_whole() {
+    let value = |text: &str| Answer::Bytes(text.into());
+    let too_large = || Answer::Error(oarlock_keyspace::OpError::AnswerTooLarge);
+    let front = client_at(Level::HIGHEST).front;
+    let mut processor =
+        CommandProcessor::new(Arc::clone(&front), front.add_client(None, None).unwrap());
+    let mut out = Vec::new();
+
+    processor
+        .feed(b"GET a\r\nMULTI\r\nGET b\r\nGET c\r\nEXEC\r\nMULTI\r\nGET d\r\nGET e\r\nEXEC\r\n");
+    let next = processor.advance(std::time::Instant::now(), &mut out);
+    assert!(matches!(next, Next::Ask(request) if request.ops.len() == 5));
+
+    // Returns where the transactions are in the next request.
+    let mut answer = |answers: Vec<Answer>| {
+        let request = processor.answer(Ok(&answers), Duration::ZERO, &mut out);
+        request.map(|it| it.transactions.iter().map(|it| (it.start, it.end)).collect::<Vec<_>>())
+    };
+    let first = vec![value("a"), value("old"), too_large(), too_large(), too_large()];
+    assert_eq!(answer(first), Some(vec![(0, 2), (2, 4)]));
+    let second = vec![value("b"), value("c"), value("old"), too_large()];
+    assert_eq!(answer(second), Some(vec![(0, 2)]));
+    // The transaction has now had a whole reply to itself, so the error is final.
+    assert_eq!(answer(vec![value("d"), too_large()]), None);
+
+    let replies = String::from_utf8(out).unwrap().replace("\r\n", " ");
+    let begin = "+OK +QUEUED +QUEUED *2";
+    let expected = format!("$1 a {begin} $1 b $1 c {begin} $1 d -ERR the reply would exceed");
+    assert!(replies.starts_with(&expected), "{replies}");
 }
