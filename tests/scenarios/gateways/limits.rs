@@ -39,6 +39,26 @@ fn a_reply_may_take_a_quarter_of_the_memory_and_the_error_names_that_limit() {
 }
 
 #[virtual_time::test]
+fn a_split_reply_that_is_too_long_is_an_error_and_the_client_stays_connected() {
+    const VALUE_BYTES: usize = 1_000_000;
+    let nodes = Nodes::start();
+    run_at(&nodes, 1, "group add");
+    let gateway = Gateway::to(&nodes, "--memory 64M");
+    let mut client = gateway.redis();
+    let keys: Vec<_> = (0..30).map(|nth| format!("key{nth}")).collect();
+    for key in &keys {
+        execute(&mut client, &format!("SETRANGE {key} {} x", VALUE_BYTES - 1));
+    }
+
+    for count in [30, 20, 16, 9] {
+        let error = client.mget::<_, Vec<String>>(&keys[..count]).unwrap_err().to_string();
+        assert!(error.contains("8388608 bytes (half of this gateway's"), "{count}: {error}");
+    }
+    let values: Vec<String> = client.mget(&keys[..8]).unwrap();
+    assert_eq!(values.len(), 8);
+}
+
+#[virtual_time::test]
 fn a_command_that_arrives_before_the_first_report_is_held_to_the_limits_of_the_cluster() {
     let nodes = Nodes::start();
     let mut admin = nodes.redis(nodes.leader());

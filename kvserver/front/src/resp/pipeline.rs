@@ -482,10 +482,11 @@ impl SentPipeline {
 }
 
 impl AwaitedCommand {
-    /// About how long the reply is, if it is a value or is encoded already. Otherwise 0.
+    /// About how long the reply is, if it is a value or is encoded already. Otherwise 0. A part of a
+    /// split command has no reply of its own.
     fn value_bytes(self, answer: &Answer) -> usize {
         match answer {
-            _ if self.is_muted => 0,
+            _ if self.is_muted || self.is_part => 0,
             Answer::Bytes(value) => value.len() + ANSWER_ITEM_BYTES,
             Answer::Reply(encoded) => encoded.len(),
             _ => 0,

@@ -30,6 +30,9 @@ const SPLITTABLE: [(&str, Merge); 6] = [
 /// queue's transactions depend on their atomicity, and contain other commands, so they are never split.
 const CACHE_COMMANDS: [&str; 6] = ["get", "set", "setex", "psetex", "expire", "pexpire"];
 
+/// The start of the error that says that a write may have been executed.
+const UNKNOWN_RESULT: &[u8] = b"-UNKNOWNRESULT ";
+
 #[derive(Clone, Copy, Debug)]
 enum Merge {
     /// Each reply is an array with one item for each key.
@@ -79,7 +82,7 @@ pub(in crate::resp) struct SplitCommand {
     /// The encoded replies to the first parts, and their total size.
     replies: Vec<Bytes>,
     gathered_bytes: usize,
-    memory_bytes_max: usize,
+    gathered_bytes_max: usize,
 }
 
 /// The operations that are executed in place of a [`SplitCommand`], each with the command that it is a part of.
@@ -222,7 +225,9 @@ impl SplitCommand {
             part_count: parts.len(),
             replies: Vec::new(),
             gathered_bytes: 0,
-            memory_bytes_max,
+            // The parts' replies and the merged reply are in memory at the same time. With a higher
+            // limit, the client would be disconnected for its memory before it reaches that limit.
+            gathered_bytes_max: memory_bytes_max / 2,
         }
     }
 
@@ -250,9 +255,13 @@ impl SplitCommand {
             encode(protocol, |writer| {
                 writer.error(CommandError::at_limit(OpError::AnswerTooLarge, limits));
             })
-        } else if total_bytes > self.memory_bytes_max {
-            "-ERR the reply would exceed this gateway's memory for clients; ask for fewer keys\r\n"
-                .into()
+        } else if total_bytes > self.gathered_bytes_max {
+            let message = format!(
+                "the reply of a command across slots would exceed {} bytes (half of this gateway's memory for \
+                 clients); ask for fewer keys",
+                self.gathered_bytes_max
+            );
+            encode(protocol, |writer| writer.error(CommandError::new(message)))
         } else {
             reply
         };
@@ -291,11 +300,13 @@ impl SplitCommand {
     /// reply is `UNKNOWNRESULT` instead if another part may have changed keys.
     fn error_reply(&self) -> Option<Bytes> {
         let error = self.replies.iter().find(|it| it.starts_with(b"-"))?;
-        if !self.may_have_written() || is_unknown_result(error) {
+        if !self.may_have_written() {
             return Some(error.clone());
         }
-        let prefix = b"-UNKNOWNRESULT some of the keys may have been changed, but the command has failed for others: ";
-        Some([&prefix[..], &error[1..]].concat().into())
+        let cause = error.strip_prefix(UNKNOWN_RESULT).unwrap_or(&error[1..]);
+        let summary =
+            b"some of the keys may have been changed, but the command has failed for others: ";
+        Some([UNKNOWN_RESULT, summary, cause].concat().into())
     }
 
     fn may_have_written(&self) -> bool {
@@ -346,7 +357,7 @@ fn encode(protocol: Protocol, write: impl FnOnce(&mut Writer<'_>)) -> Bytes {
 }
 
 fn is_unknown_result(reply: &[u8]) -> bool {
-    reply.starts_with(b"-UNKNOWNRESULT ")
+    reply.starts_with(UNKNOWN_RESULT)
 }
 
 /// The number in the first line of an encoded value, if it has one, and the bytes after that line.
@@ -360,7 +371,7 @@ fn split_line(encoded: &[u8]) -> Option<(Option<i64>, &[u8])> {
 mod tests {
     use super::*;
 
-    const MEMORY_BYTES: usize = 100;
+    const MEMORY_BYTES: usize = 200;
 
     /// The reply to the command in `line`, if its parts get these `replies`.
     fn merge(line: &str, replies: &[&str], limits: &SizeLimits) -> String {
@@ -413,6 +424,11 @@ mod tests {
             ("del a b", [down, down], "-CLUSTERDOWN "),
             ("del a b", [":1\r\n", down], "-UNKNOWNRESULT "),
             ("del a b", [down, unknown], "-UNKNOWNRESULT "),
+            (
+                "del a b",
+                [":1\r\n", unknown],
+                "-UNKNOWNRESULT some of the keys may have been changed",
+            ),
             ("mset a 1 b 2", ["+OK\r\n", down], "-UNKNOWNRESULT "),
             ("exists a b", [":1\r\n", down], "-CLUSTERDOWN "),
         ] {
