@@ -78,6 +78,9 @@ pub(in crate::resp) struct SplitCommand {
     id: CommandId,
     shape: Shape,
     writes: bool,
+    /// Whether a part may have changed keys. `replies` cannot tell, because a reply that is too long is replaced by an
+    /// error.
+    may_have_written: bool,
     part_count: usize,
     /// The encoded replies to the first parts, and their total size.
     replies: Vec<Bytes>,
@@ -222,6 +225,7 @@ impl SplitCommand {
             id,
             shape,
             writes: parts.iter().any(|(_, op)| !op.is_read()),
+            may_have_written: false,
             part_count: parts.len(),
             replies: Vec::new(),
             gathered_bytes: 0,
@@ -250,6 +254,9 @@ impl SplitCommand {
             Ok(answer) => encode(protocol, |writer| writer.answer(answer)),
             Err(error) => encode(protocol, |writer| writer.error(error)),
         };
+        let is_refused = reply.starts_with(b"-") && !reply.starts_with(UNKNOWN_RESULT);
+        self.may_have_written |= self.writes && !is_refused;
+
         let total_bytes = self.gathered_bytes + reply.len();
         let kept = if total_bytes > limits.reply_bytes {
             encode(protocol, |writer| {
@@ -300,17 +307,12 @@ impl SplitCommand {
     /// reply is `UNKNOWNRESULT` instead if another part may have changed keys.
     fn error_reply(&self) -> Option<Bytes> {
         let error = self.replies.iter().find(|it| it.starts_with(b"-"))?;
-        if !self.may_have_written() {
+        if !self.may_have_written {
             return Some(error.clone());
         }
         let cause = error.strip_prefix(UNKNOWN_RESULT).unwrap_or(&error[1..]);
-        let summary =
-            b"some of the keys may have been changed, but the command has failed for others: ";
+        let summary = b"some of the keys may have been changed: ";
         Some([UNKNOWN_RESULT, summary, cause].concat().into())
-    }
-
-    fn may_have_written(&self) -> bool {
-        self.writes && self.replies.iter().any(|it| !it.starts_with(b"-") || is_unknown_result(it))
     }
 }
 
@@ -331,7 +333,7 @@ impl SplitCommands {
 
     /// Whether a command without a reply may already have changed keys.
     pub(super) fn may_have_written(&self) -> bool {
-        self.0.front().is_some_and(SplitCommand::may_have_written)
+        self.0.front().is_some_and(|it| it.may_have_written)
     }
 
     /// Records the result of the next part. If that is the last part of its command, returns that command with its answer.
@@ -354,10 +356,6 @@ fn encode(protocol: Protocol, write: impl FnOnce(&mut Writer<'_>)) -> Bytes {
     let mut out = Vec::new();
     write(&mut Writer { out: &mut out, protocol });
     out.into()
-}
-
-fn is_unknown_result(reply: &[u8]) -> bool {
-    reply.starts_with(UNKNOWN_RESULT)
 }
 
 /// The number in the first line of an encoded value, if it has one, and the bytes after that line.
@@ -401,6 +399,13 @@ mod tests {
 
         limits.reply_bytes = replies[0].len();
         assert!(merge("mget a b {a}2", &replies, &limits).starts_with("-ERR "));
+    }
+
+    #[test]
+    fn a_write_whose_replies_are_all_too_long_never_claims_that_nothing_was_executed() {
+        let long = format!("${MEMORY_BYTES}\r\n{}\r\n", "v".repeat(MEMORY_BYTES));
+        let reply = merge("mset a 1 b 2", &[&long, &long], &SizeLimits::FLOOR);
+        assert!(reply.starts_with("-UNKNOWNRESULT ") && reply.contains("would exceed"), "{reply}");
     }
 
     #[test]
