@@ -23,6 +23,7 @@
 //! In these cases a write does not wait here, but its sender retries it until the condition has passed:
 //!
 //! - The leader's process has resumed from a pause within the last 250 ms, so a call from the network may be stale.
+//!   This does not apply to the leader's own front end, which checks its clients' writes for lateness itself.
 //! - The write is a slow command from another node, and a reply of at least 64 KiB has not fitted into the leader's
 //!   memory for unsent replies to nodes and gateways. The leader *throttles* the sender until a reply of that size
 //!   would fit, and the sender's deadline clock is stopped meanwhile.
@@ -63,6 +64,9 @@
 //! budget, it returns to its front end, which resends it in a batch that [asks for the slot](Batch::takes_turn). Other
 //! requests that may be slow, such as a clerk's, have no front end. For those, this queue makes the [fast
 //! attempt](Batch::trial), and then claims the slot itself.
+//!
+//! Two kinds of request skip the fast attempt, and wait for the slot from the start: a front end's request above about
+//! 8 MiB, and any script at feature level 1. Such a large request counts as a slow command in every rule on this page.
 //!
 //! Released names call a use of the slot a *turn* (`Batch::takes_turn`) and a fast attempt a *trial* (`Batch::trial`).
 //! Some names also call a timestamp a *stamp*, and request metadata a *note*.
@@ -130,7 +134,8 @@ enum Wait {
     /// for a long time without being committed. Ends at the first periodic check after that write is committed.
     WriteInDoubt,
     /// The request needs a timestamp, and a new leader has not yet received enough clock readings from the other nodes.
-    /// Ends when the clock thread has those readings, or stops waiting for them.
+    /// Ends when the clock thread has those readings, or after about 0.5 s. For a group's first timestamp, the leader
+    /// waits for up to about 2 s.
     Clock,
 }
 

@@ -43,9 +43,14 @@
 //!
 //! # Failures
 //!
-//! A failed operation does not affect the other operations of its request, and a failed group
-//! affects only the clients that use that group. But pipelines that need several groups share their
-//! requests, so each also waits for the slowest group of the other clients' pipelines.
+//! A failed operation does not affect the other operations of its request, and a failed group normally affects only the
+//! clients that use that group. There are two exceptions:
+//!
+//! - Pipelines that need several groups share their requests, so each also waits for the slowest group of the other
+//!   clients' pipelines.
+//! - All groups share a queue's limits on the requests in flight, on their results and on the waiting commands. A slow
+//!   group can use those up, and commands for healthy groups then wait, or get `TRYAGAIN`. Once a group is known to have
+//!   no leader, its new commands use the queue `Repeats`, and no longer delay ordinary commands.
 
 pub(super) mod closed_loop;
 pub(super) mod result_budget;

@@ -25,6 +25,9 @@
 //! | `Data`, for a blocking command | see [below](#blocking-commands) | see below |
 //! | `Fence`, after the write | this node has received the invalidations that the write causes; 1 s at most | only the reply is lost |
 //!
+//! A gateway accepts clients before it has reached any node. Until it has received the ACL, a write waits in `Users`.
+//! The write fails if the gateway reaches no node within its `--wait`.
+//!
 //! Key eviction is *behind* while recent writes have grown the data beyond `maxmemory` by more than eviction has made
 //! up for. The tolerance is a sixteenth of `maxmemory`, and at least 1 MiB (`kvserver/src/machine/back_pressure.rs`).
 //!
@@ -39,7 +42,7 @@
 //!
 //! | it sleeps | until |
 //! |---|---|
-//! | while its keys have no data | one of its keys is written, or its time-out |
+//! | while its keys have no data | one of its keys is written, or its time-out. `XREADGROUP … CLAIM` also wakes when a pending entry has been idle for long enough to be claimed |
 //! | while older blocked clients of this process wait for the same key | they have popped or left, a write adds enough elements for it too, or its time-out |
 //! | while its group has too many unacknowledged pops: 65,536, or about 80 MiB (about 64 MiB for a pop above 64 KiB) | some are acknowledged or expire, or its time-out |
 //! | during a `CLIENT PAUSE` at a node that began after the command passed its checks. Otherwise it waits in `ClientPause`, like any write | the pause ends. Its time-out applies only if it has made an attempt and has found no data |
@@ -58,8 +61,12 @@
 //!
 //! ## Waits of earlier commands
 //!
-//! These waits apply to other commands, and delay a write that is pipelined behind one of them. [`Reason`] says what
-//! ends each one.
+//! A write waits for an earlier read that the leader sends back for a retry. That happens if the read finds an expired
+//! key while key expiry is paused after a slow command. It also happens after an outage, if any key has an absolute
+//! expiry time, until the new leader's first timestamp is applied.
+//!
+//! The following waits also apply to other commands, and delay a write that is pipelined behind one of them. [`Reason`]
+//! says what ends each one.
 //!
 //! | reason | the earlier command | after an orderly close, the write |
 //! |---|---|---|
@@ -166,8 +173,8 @@ pub(super) enum Reason {
     /// A Sentinel command waits for a new leader to name the master, and times out after 1 s.
     Naming,
     /// A blocking command sleeps between its attempts. It wakes when one of its keys is written, at `CLIENT UNBLOCK`,
-    /// or at its time-out. It takes nothing during `CLIENT PAUSE`, or for 1.5 s after a switch of the master. A pop
-    /// also sleeps while its group has too many unacknowledged pops.
+    /// at its time-out, or when a stream entry can be claimed. It takes nothing during `CLIENT PAUSE`, or for 1.5 s
+    /// after a switch of the master. A pop also sleeps while its group has too many unacknowledged pops.
     Data,
     /// The reply to `CLIENT KILL` waits until the killed clients have no request in flight, and times out after 10 s.
     Kills,

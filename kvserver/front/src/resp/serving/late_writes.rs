@@ -43,6 +43,7 @@
 //! | the command waits | until |
 //! |---|---|
 //! | for a new connection to be accepted, while the node starts | the node has recovered its log and started its replicas. It binds its port before that, so the kernel queues the connection; there is no time limit |
+//! | for a new connection to be accepted, while a gateway with socket activation restarts | the next gateway has started; there is no time limit |
 //! | for a new connection to be accepted, if the port requires a password and has 128 connections more than its client limit | another connection closes. Without a password, the new connection is refused instead |
 //! | for a new connection to be accepted, if the process has no free file descriptor | one is free, which is checked every 100 ms |
 //! | for a new connection's protocol detection and TLS handshake | they complete; an unfinished handshake closes the connection after 10 s |
