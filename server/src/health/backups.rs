@@ -46,7 +46,8 @@ pub(crate) fn note(me: u64, schedule: &Schedule, uptime: Duration, notes: &mut N
     note_archive(me, schedule, every, notes);
     note_place(me, schedule, notes);
     let age_of = |began| (UNIX_EPOCH + Duration::from_secs(began)).elapsed().unwrap_or_default();
-    if is_overdue(schedule_state.newest.map(age_of), uptime, every) {
+    // A node with a wrong clock cannot tell the age of the other nodes' backups. Those nodes report it instead.
+    if !schedule.has_wrong_clock() && is_overdue(schedule_state.newest.map(age_of), uptime, every) {
         let sentence = format!("Node {me} knows of no scheduled backup from the last two periods.");
         let fix = "The nodes' logs say what a backup waits for. If one takes that long, raise --backup-every.";
         notes

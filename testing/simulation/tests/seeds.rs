@@ -247,6 +247,12 @@ fn the_runs_that_have_found_bugs_pass() {
             "large-messages,messages,new-channels,caches,idle-waiters,gateways,groups,limited-replicas,member-list,\
              more-nodes,slow-node-links,small-memory",
         ),
+        (
+            324_285_933,
+            "ballast,caches,expiry,large-reads,large-writes,long-scripts,restores,settings,transactions,bucket-outage,\
+             cut-link,empty-directory,full-disk,isolation,bucket,gateways,member-list,only-gateways,slow-node-links,\
+             small-memory,small-socket-buffers,wrong-clock-at-start",
+        ),
     ];
     for (seed, features) in runs {
         run_passing_seeds(seed..seed + 1, with_features(features));

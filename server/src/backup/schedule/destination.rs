@@ -67,6 +67,11 @@ pub(super) trait Destination: Send {
     /// Whether a backup is worth attempting, judging by the last `look`.
     fn is_usable(&self) -> bool;
 
+    /// Whether this node makes no backups because a majority of the nodes disagree with its clock.
+    fn has_wrong_clock(&self) -> bool {
+        false
+    }
+
     /// What the last `look` found, plus the backups made since.
     fn contents(&self) -> DestinationContents;
 

@@ -294,6 +294,10 @@ impl Destination for InBucket {
         self.failure.is_none() && !self.has_wrong_clock
     }
 
+    fn has_wrong_clock(&self) -> bool {
+        self.has_wrong_clock
+    }
+
     fn contents(&self) -> DestinationContents {
         let held_since = self.queue.as_ref().and_then(|queue| queue.runs.lock().held_since);
         DestinationContents {

@@ -190,6 +190,7 @@ impl Scheduler {
         state.bucket_gaps = gaps;
         state.restorable = is_known.then_some(restorable);
         state.reclaimable_bytes = self.destination.reclaimable_bytes();
+        state.has_wrong_clock = self.destination.has_wrong_clock();
         state.live_neighbours = self.destination.live_neighbours();
     }
 

@@ -59,6 +59,7 @@ pub(super) struct State {
     /// The Unix time of a backup that this node has failed to upload to the bucket, until there is a later one.
     pub(super) failed_upload: Option<u64>,
     pub(super) reclaimable_bytes: u64,
+    pub(super) has_wrong_clock: bool,
     pub(super) live_neighbours: Vec<u64>,
     promotion: Option<Promotion>,
 }
@@ -97,6 +98,7 @@ impl Schedule {
             bucket_gaps: Vec::new(),
             failed_upload: None,
             reclaimable_bytes: 0,
+            has_wrong_clock: false,
             live_neighbours: Vec::new(),
             promotion: remembered_promotion(&fence_file),
         };
@@ -139,6 +141,11 @@ impl Schedule {
     /// The size of the old backups that are deleted if the node's data needs their disk space.
     pub(crate) fn reclaimable_bytes(&self) -> u64 {
         self.state.lock().reclaimable_bytes
+    }
+
+    /// Whether this node leaves the backups to the other nodes because a majority of them disagree with its clock.
+    pub(crate) fn has_wrong_clock(&self) -> bool {
+        self.state.lock().has_wrong_clock
     }
 
     /// The ids of the other clusters that are writing to this node's bucket prefix.
