@@ -253,6 +253,11 @@ fn the_runs_that_have_found_bugs_pass() {
              cut-link,empty-directory,full-disk,isolation,bucket,gateways,member-list,only-gateways,slow-node-links,\
              small-memory,small-socket-buffers,wrong-clock-at-start",
         ),
+        (
+            507_254_678,
+            "ballast,full-store,large-messages,large-writes,lock-renewal,registers,streams,cut-link,empty-directory,\
+             gateways,groups,many-gateways,member-list,slow-client-links",
+        ),
     ];
     for (seed, features) in runs {
         run_passing_seeds(seed..seed + 1, with_features(features));

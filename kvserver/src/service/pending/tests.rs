@@ -211,6 +211,20 @@ fn a_request_is_hedged_only_if_the_leader_answers_no_probe_and_no_bytes_move() {
 }
 
 #[virtual_time::test]
+fn a_change_of_settings_is_hedged_even_during_a_transfer() {
+    for is_deduplicated in [true, false] {
+        let requests = PendingRequests::new(LATE_AFTER);
+        let Write { mut request, ids, .. } = Write::new();
+        request.involves_other_groups = true;
+        request.is_deduplicated = is_deduplicated;
+        requests.begin_attempt(requests.add(request).unwrap(), PATH.leader, &ids);
+
+        let path = PathStatus { is_transferring: true, is_cut_off: true, ..PATH };
+        assert_eq!(hedges_in_a_while(&requests, path), [0]);
+    }
+}
+
+#[virtual_time::test]
 fn a_request_that_is_not_deduplicated_is_hedged_only_if_a_link_is_cut() {
     let requests = PendingRequests::new(LATE_AFTER);
     let Write { mut request, ids, .. } = Write::new();
