@@ -72,6 +72,8 @@ pub(super) struct Client {
     pub(super) world: &'static World,
     connection: Option<Connection>,
     role: Role,
+    /// Whether it has sent `SUBSCRIBE` or `SSUBSCRIBE`.
+    pub(super) is_subscriber: bool,
     /// The name of the last command, if that was sent alone and its reply is read at once.
     last_command: Option<String>,
     /// When it has last sent commands.
@@ -99,6 +101,7 @@ impl Client {
             connection: None,
             last_command: None,
             role: Role::Ordinary,
+            is_subscriber: false,
             sent_at: now,
             alive_at: now,
         }
@@ -251,6 +254,12 @@ impl Client {
             Role::Ordinary => None,
             Role::Restricted => self.world.excuse(Excuse::TakenPermission, since..elapsed()),
             Role::Victim(excuse) => Some(excuse),
+        };
+        let own_excuse = match failure {
+            Some(Failure::ClosedConnection) if self.is_subscriber => {
+                own_excuse.or_else(|| self.world.excuse(Excuse::RemovedGroup, since..elapsed()))
+            }
+            _ => own_excuse,
         };
         let command = self.last_command.as_deref().unwrap_or("a command");
         availability::check(self.world, self.node, command, since, failure, own_excuse);

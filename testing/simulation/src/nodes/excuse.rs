@@ -21,6 +21,8 @@ pub(super) enum Excuse {
     KilledClient,
     /// Full disks leave no majority of reachable voters with free space.
     FullDisks,
+    /// A group was removed while links were congested. This excuses only the disconnection of subscribers.
+    RemovedGroup,
 }
 
 impl Excuse {
@@ -37,6 +39,7 @@ impl Excuse {
             Self::FullDisks => {
                 "While full disks make the group answer writes with `MISCONF`, reads go on"
             }
+            Self::RemovedGroup => "A removed group keeps its last messages for 5 s",
         }
     }
 }
@@ -57,6 +60,7 @@ mod tests {
             TakenPermission,
             KilledClient,
             FullDisks,
+            RemovedGroup,
         ];
         for excuse in all {
             assert!(page.contains(excuse.quote()), "{excuse:?}");

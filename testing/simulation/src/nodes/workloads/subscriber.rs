@@ -28,6 +28,7 @@ pub(super) fn subscribe(
     command: &str,
     channels: &[&str],
 ) -> Option<Vec<Heard>> {
+    client.is_subscriber = true;
     let mut earlier = Vec::new();
     let mut unconfirmed = channels.len();
     let mut outcome = client.ask_words(&[&[command], channels].concat());
