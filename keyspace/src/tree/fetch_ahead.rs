@@ -1,11 +1,15 @@
 //! Prefetches the records of several keys into the CPU cache, before their commands are executed.
 //!
-//! A lookup in a large table has three consecutive cache misses: for the index, the record and the value. Prefetching
-//! performs each of these steps for all keys before it starts the next, so the misses overlap. No result depends on it.
+//! A lookup in a large table has consecutive cache misses: for the filter, the index, the record and the value.
+//! Prefetching performs each of these steps for all keys before it starts the next, so the misses overlap. No result
+//! depends on it.
+
+use std::iter;
 
 use smallvec::SmallVec;
 
 use crate::bytes::warm;
+use crate::key::Record;
 use crate::tree::memtable::Space;
 use crate::tree::section::Section;
 
@@ -23,22 +27,32 @@ pub(super) fn fetch<'a>(
 ) {
     let mut writes = Ahead::new();
     for memtable in memtables {
-        take_found(&mut positions, &mut writes, |position| memtable.write_at(position));
+        positions
+            .retain(|position| memtable.write_at(*position).map(|it| writes.push(it)).is_none());
     }
     let mut records: Ahead<&[u8]> =
         writes.into_iter().flatten().map(|value| &*value.bytes).collect();
 
     for section in sections {
-        take_found(&mut positions, &mut records, |position| section.records_near(position));
+        if positions.is_empty() {
+            break;
+        }
+        section.take_found(&mut positions, &mut records);
     }
     records.into_iter().for_each(warm);
 }
 
-/// Removes the `positions` for which `find` has a result, and adds that to `found`.
-fn take_found<T>(
-    positions: &mut Ahead<u64>,
-    found: &mut Ahead<T>,
-    find: impl Fn(u64) -> Option<T>,
-) {
-    positions.retain(|position| find(*position).map(|it| found.push(it)).is_none());
+/// Yields `records`, and prefetches their values in batches.
+///
+/// A memtable stores its records and values in the order of the writes. Reading them in key order therefore has several
+/// cache misses for each record.
+pub(super) fn with_prefetching<'a>(
+    mut records: impl Iterator<Item = Record<'a>> + Clone,
+) -> impl Iterator<Item = Record<'a>> + Clone {
+    let next_batch = move || {
+        let batch: Ahead<Record<'a>> = records.by_ref().take(KEYS_AHEAD).collect();
+        batch.iter().filter_map(|record| record.value).for_each(|value| warm(value.bytes));
+        (!batch.is_empty()).then_some(batch)
+    };
+    iter::from_fn(next_batch).flatten()
 }

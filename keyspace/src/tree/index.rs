@@ -6,6 +6,8 @@
 
 use std::ops::RangeInclusive;
 
+use crate::bytes::warm;
+
 /// The length of an index entry.
 pub(crate) const ENTRY_BYTES: usize = 16;
 
@@ -14,6 +16,10 @@ const STEP_BYTES: usize = 1024;
 
 /// A search first looks at this many entries on either side of its estimate.
 const NEAR_ENTRIES: usize = 4;
+
+/// A prefetch loads this many entries on either side of the first estimate. With hashed keys, that estimate is typically
+/// wrong by about eight entries.
+const WARMED_ENTRIES: usize = 12;
 
 /// Builds the index of records that are written, or read, one after the other.
 #[derive(Clone, Debug, Default)]
@@ -106,6 +112,24 @@ impl<'a> SparseIndex<'a> {
         self.entries.get(first_above).map_or(self.records_len, offset_of)
     }
 
+    /// Prefetches the entries that a search for `position` is likely to read.
+    pub(crate) fn warm_near(&self, position: u64) {
+        let rough = self.estimate(position, 0, *self.positions.start());
+        let near =
+            rough.saturating_sub(WARMED_ENTRIES)..self.entries.len().min(rough + WARMED_ENTRIES);
+        warm(self.entries[near].as_flattened());
+    }
+
+    /// Estimates which entry is nearest to `position`, given that entry `nth` has the position `known`. Returns 0 if
+    /// there are no entries.
+    fn estimate(&self, position: u64, nth: usize, known: u64) -> usize {
+        let len = self.entries.len().max(1);
+        let width = self.positions.end().saturating_sub(*self.positions.start());
+        let spacing = (width / len as u64).max(1);
+        let distance = (position.abs_diff(known) / spacing).min(len as u64) as usize;
+        if position >= known { (nth + distance).min(len - 1) } else { nth.saturating_sub(distance) }
+    }
+
     /// How many entries have a lower position than `position`.
     ///
     /// Positions are mostly distributed evenly, so this is an interpolation search. A binary search would have a cache
@@ -113,22 +137,13 @@ impl<'a> SparseIndex<'a> {
     /// after the estimate.
     fn count_below(&self, position: u64) -> usize {
         let len = self.entries.len();
-        let (first, last) = self.positions.clone().into_inner();
+        let first = *self.positions.start();
         if len == 0 || position <= first {
             return 0;
         }
 
-        let spacing = (last.saturating_sub(first) / len as u64).max(1);
-        let estimate_from = |nth: usize, known: u64| {
-            let distance = (position.abs_diff(known) / spacing).min(len as u64) as usize;
-            if position >= known {
-                (nth + distance).min(len - 1)
-            } else {
-                nth.saturating_sub(distance)
-            }
-        };
-        let rough = estimate_from(0, first);
-        let estimate = estimate_from(rough, position_of(&self.entries[rough]));
+        let rough = self.estimate(position, 0, first);
+        let estimate = self.estimate(position, rough, position_of(&self.entries[rough]));
 
         let is_below = |entry: &[u8; ENTRY_BYTES]| position_of(entry) < position;
         let near = estimate.saturating_sub(NEAR_ENTRIES)..len.min(estimate + NEAR_ENTRIES);

@@ -14,6 +14,7 @@ use crate::bytes::Bytes;
 use crate::key::{Key, Record, Value, has_space, space_of};
 use crate::tree::compaction::{self, DiskRoom, MergePlan, PartSize, Policy};
 use crate::tree::compaction_filter::{self, CompactionFilter};
+use crate::tree::fetch_ahead::with_prefetching;
 use crate::tree::memtable::{MemTable, Space};
 use crate::tree::merge::{Merged, Source};
 use crate::tree::part_merge::SectionMerge;
@@ -99,7 +100,8 @@ impl OlderTables {
         let mut sources = Vec::new();
         let mut cleared_spaces = 0;
         for table in self.frozen.iter().rev() {
-            sources.push(Source::MemTable(table.all().filter(outside(cleared_spaces))));
+            let records = table.all().filter(outside(cleared_spaces));
+            sources.push(Source::MemTable(with_prefetching(records)));
             cleared_spaces |= table.cleared_spaces();
         }
         for section in self.parts[self.kept..].iter().flatten().rev() {

@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 use std::io::{self, ErrorKind};
 use std::iter;
+use std::mem::take;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ use crate::bytes::warm;
 use crate::key::{CHUNKS, DELIVERIES, KeyRef, Record, SCRIPTS, has_space, space_last, space_of};
 use crate::operation::KEY_BYTES_MAX;
 use crate::size_limits::SizeLimits;
+use crate::tree::fetch_ahead::Ahead;
 use crate::tree::index::{ENTRY_BYTES, IndexBuilder, SparseIndex};
 
 /// No record is longer than this.
@@ -131,11 +133,52 @@ impl Section {
     /// The bytes in which to search for the record at `position`. They start shortly before that position, and extend
     /// to the end of the block's records. Returns `None` if the block directory or the Bloom filter shows that the
     /// section has no such record.
-    #[inline]
-    pub(crate) fn records_near(&self, position: u64) -> Option<&[u8]> {
-        let block = self.blocks_from(position).first().filter(|block| block.first <= position)?;
+    fn records_near(&self, position: u64) -> Option<&[u8]> {
+        let block = self.block_at(position).filter(|block| self.may_hold(block, position))?;
+        Some(self.records_in(block, position))
+    }
+
+    /// Like [`records_near`](Self::records_near), for several `positions`. Removes each position that has a result, and
+    /// adds that result to `found`.
+    ///
+    /// Each step has a loop of its own, which does not branch on the bytes that it loads. The CPU can therefore load
+    /// the filters of several positions in parallel, and then their indexes. In a single loop, the branch on a filter's
+    /// result is often mispredicted, so that each cache miss has to wait for the previous one.
+    pub(crate) fn take_found<'a>(
+        &'a self,
+        positions: &mut Ahead<u64>,
+        found: &mut Ahead<&'a [u8]>,
+    ) {
+        let blocks: Ahead<_> = positions.iter().map(|position| self.block_at(*position)).collect();
+        let passes = |(block, position): (&Option<&Block>, &u64)| {
+            block.is_some_and(|block| self.may_hold(block, *position))
+        };
+        let passed: Ahead<bool> = blocks.iter().zip(&*positions).map(passes).collect();
+
+        let mut hits = Ahead::new();
+        for ((position, block), has_passed) in take(positions).into_iter().zip(blocks).zip(passed) {
+            match block.filter(|_| has_passed) {
+                Some(block) => hits.push((block, position)),
+                None => positions.push(position),
+            }
+        }
+
+        hits.iter().for_each(|(block, position)| self.index(block).warm_near(*position));
+        found.extend(hits.iter().map(|(block, position)| self.records_in(block, *position)));
+    }
+
+    /// The block whose range of positions contains `position`.
+    fn block_at(&self, position: u64) -> Option<&Block> {
+        self.blocks_from(position).first().filter(|block| block.first <= position)
+    }
+
+    fn may_hold(&self, block: &Block, position: u64) -> bool {
         filter::may_hold(&self.part[block.filter.clone()], position)
-            .then(|| &self.part[self.start_of(block, position)..block.records.end])
+    }
+
+    /// The records of `block`, from shortly before `position` on.
+    fn records_in(&self, block: &Block, position: u64) -> &[u8] {
+        &self.part[self.start_of(block, position)..block.records.end]
     }
 
     /// The records from `position` to the end of its space, in order.
