@@ -26,7 +26,7 @@ use crate::types::Part;
 
 /// How many bytes each merge reads per byte that a snapshot writes. So the parts that snapshots add while a merge runs
 /// total at most about a quarter of that merge's input.
-const READ_PER_WRITTEN_BYTE: u64 = 4;
+pub(super) const READ_PER_WRITTEN_BYTE: u64 = 4;
 
 /// The merges of one peer. No part is in two of them.
 #[derive(Default)]
@@ -100,11 +100,11 @@ impl Merges {
         parts
     }
 
-    /// Advances each running merge after a snapshot has written `written_bytes`. The merge reads a fixed multiple of
-    /// that amount. Returns an error only if a part is damaged; other errors just abandon the merge.
-    pub(crate) fn keep_up_with(&mut self, written_bytes: u64) -> Result<(), SnapshotError> {
+    /// Lets each running merge read about `bytes` more. Returns an error only if a part is damaged; other errors just
+    /// abandon the merge.
+    pub(crate) fn advance_each(&mut self, bytes: u64) -> Result<(), SnapshotError> {
         for running in take(&mut self.running) {
-            match self.advance(running, written_bytes * READ_PER_WRITTEN_BYTE) {
+            match self.advance(running, bytes) {
                 Ok(()) => {}
                 Err(error) if error.kind() == ErrorKind::InvalidData => {
                     return Err(SnapshotError::Damaged(error.to_string()));

@@ -5,7 +5,7 @@
 //! log grows meanwhile, and a restart has to replay all of it. So the log may grow only by a
 //! certain amount during the snapshot, its *allowance*.
 //!
-//! The snapshot thread writes in bursts, and pauses between them. It is on schedule if the fraction
+//! The snapshot thread writes in pieces, and pauses between them. It is on schedule if the fraction
 //! of the snapshot that is written equals the fraction of the allowance that is used. The further
 //! it is ahead of schedule, the longer it pauses. An even pace matters, because a rush at the end
 //! would cost clients more than a slow start had saved them.
@@ -64,7 +64,7 @@ impl Pace {
             && shared.look(|rules, _| rules.is_applier_held_up_by(rest_bytes))
     }
 
-    /// Pauses after a burst, unless the snapshot is urgent; `written` counts the bytes so far.
+    /// Pauses after a piece, unless the snapshot is urgent; `written` counts the bytes so far.
     /// Returns whether the snapshot is still wanted.
     pub(super) fn throttle(&mut self, shared: &Shared, written: u64) -> bool {
         let worked = Shared::now().saturating_duration_since(self.resumed_at);

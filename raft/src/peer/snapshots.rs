@@ -1,7 +1,7 @@
 //! The snapshot thread. It writes the state that the applier has frozen, while the applier
 //! continues with new commands.
 //!
-//! The thread writes in bursts, and `pace.rs` spreads the bursts evenly to limit the effect on clients. It also
+//! The thread writes in small pieces, and `pace.rs` spreads them evenly to limit the effect on clients. It also
 //! compacts the files of an incremental snapshot (`merges.rs`), and drops large values on behalf of the applier.
 
 use std::io::{self, Write};
@@ -15,16 +15,12 @@ use crate::error::{self, SnapshotError};
 use crate::memory;
 use crate::peer::Shared;
 use crate::peer::jobs::{FrozenState, Job};
-use crate::peer::merges::Merges;
+use crate::peer::merges::{Merges, READ_PER_WRITTEN_BYTE};
 use crate::peer::pace::Pace;
 
-/// The size of each write to the storage.
+/// The size of each write to the storage, and of each step of a merge. The thread may pause after each such piece. A
+/// client's write that has to wait for the CPU or the disk is therefore delayed by at most one piece.
 const PIECE_BYTES: usize = 256 << 10;
-/// The maximum size of a burst. After each burst, the thread pauses and checks whether the snapshot is still needed.
-/// The size equals the amount that the storage syncs at a time; smaller bursts would add overhead.
-const BURST_BYTES_MAX: u64 = 2 << 20;
-/// A small state is written in this many bursts, but no burst is smaller than [`PIECE_BYTES`].
-const BURSTS_MIN: u64 = 64;
 
 /// While no snapshot is being written, the thread advances the merges a piece at a time. After each piece, it pauses
 /// for this many times as long as the piece took.
@@ -56,7 +52,7 @@ pub(crate) fn snapshots_thread(shared: &Arc<Shared>, stage: &dyn SnapshotStage) 
 fn merge_a_piece(shared: &Shared, merges: &mut Merges) {
     if !shared.look(|rules, _| rules.has_room()) {
         merges.abandon_running();
-    } else if let Err(damage) = merges.keep_up_with(PIECE_BYTES as u64) {
+    } else if let Err(damage) = merges.advance_each(PIECE_BYTES as u64) {
         shared.fail(&damage);
     }
 }
@@ -108,7 +104,7 @@ impl FrozenState {
     /// Writes the state to a staged snapshot, that is, one that is not yet the peer's current snapshot. The running
     /// `merges` advance in proportion to the bytes that are written.
     ///
-    /// Between bursts, `is_wanted` is called with the number of bytes written so far. If it returns
+    /// Between pieces, `is_wanted` is called with the number of bytes written so far. If it returns
     /// false, the snapshot is abandoned and the result is `None`.
     pub(crate) fn write_staged(
         &self,
@@ -118,17 +114,7 @@ impl FrozenState {
     ) -> Result<Option<StagedSnapshot>, SnapshotError> {
         let writer = stage.begin(self.meta.clone(), &merges.begin_snapshot(self, stage))?;
         let buffer = Vec::with_capacity(PIECE_BYTES);
-        let burst = self.state.len_hint().unwrap_or(u64::MAX) / BURSTS_MIN;
-        let burst_bytes = burst.clamp(PIECE_BYTES as u64, BURST_BYTES_MAX);
-        let mut out = BurstWriter {
-            writer,
-            buffer,
-            burst_bytes,
-            burst_ends: burst_bytes,
-            is_wanted,
-            merges,
-            interruption: None,
-        };
+        let mut out = PacedWriter { writer, buffer, is_wanted, merges, interruption: None };
 
         // `write_to` is the embedding program's code and changes no state here. A panic in it is
         // treated like any other error: the log is kept.
@@ -159,26 +145,43 @@ enum Interruption {
     Failed(SnapshotError),
 }
 
-/// Buffers the state machine's output into large writes, and calls `is_wanted` between bursts.
-struct BurstWriter<'a> {
+/// Buffers the state machine's output into large writes, and calls `is_wanted` between them.
+struct PacedWriter<'a> {
     writer: Box<dyn SnapshotWriter>,
     buffer: Vec<u8>,
-    burst_bytes: u64,
-    /// The number of written bytes at which the current burst ends.
-    burst_ends: u64,
     is_wanted: &'a mut dyn FnMut(u64) -> bool,
     merges: &'a mut Merges,
     interruption: Option<Interruption>,
 }
 
-impl BurstWriter<'_> {
-    fn write_piece(&mut self) -> Result<(), SnapshotError> {
-        self.writer.write(&self.buffer)?;
-        self.merges.keep_up_with(self.buffer.len() as u64)
+impl PacedWriter<'_> {
+    /// Writes the buffer, and advances the merges in proportion to its length.
+    fn write_piece(&mut self) -> Result<(), Interruption> {
+        self.pause()?;
+        self.writer.write(&self.buffer).map_err(|error| Interruption::Failed(error.into()))?;
+        for _ in 0..READ_PER_WRITTEN_BYTE {
+            if !self.merges.is_running() {
+                break;
+            }
+            self.pause()?;
+            self.merges.advance_each(self.buffer.len() as u64).map_err(Interruption::Failed)?;
+        }
+        Ok(())
+    }
+
+    /// This precedes each piece of work instead of following it, so that no pause delays the end of the snapshot. There
+    /// is no pause within the first piece.
+    fn pause(&mut self) -> Result<(), Interruption> {
+        let written = self.writer.len_bytes();
+        if written < PIECE_BYTES as u64 || (self.is_wanted)(written) {
+            Ok(())
+        } else {
+            Err(Interruption::Unwanted)
+        }
     }
 }
 
-impl Write for BurstWriter<'_> {
+impl Write for PacedWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let taken = bytes.len().min(PIECE_BYTES - self.buffer.len());
         self.buffer.extend_from_slice(&bytes[..taken]);
@@ -190,17 +193,7 @@ impl Write for BurstWriter<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         if self.interruption.is_none() && !self.buffer.is_empty() {
-            // Pause before a write, not after it, so that no pause follows the last write.
-            let written = self.writer.len_bytes();
-            let burst_is_over = written >= self.burst_ends;
-            if burst_is_over {
-                self.burst_ends = written + self.burst_bytes;
-            }
-            self.interruption = if burst_is_over && !(self.is_wanted)(written) {
-                Some(Interruption::Unwanted)
-            } else {
-                self.write_piece().err().map(Interruption::Failed)
-            };
+            self.interruption = self.write_piece().err();
             self.buffer.clear();
         }
 

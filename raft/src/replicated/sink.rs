@@ -398,7 +398,7 @@ fn stop(shared: &Shared, why: &str) -> ServiceGone {
 pub(crate) enum CapturedState {
     /// The serialised state, to be written at once.
     Small(Vec<u8>),
-    /// A frozen state, to be written in bursts by the snapshot thread.
+    /// A frozen state, to be written in pieces by the snapshot thread.
     Large(Box<dyn Frozen>),
 }
 

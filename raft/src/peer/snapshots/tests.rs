@@ -1,4 +1,4 @@
-//! A large state is written in bursts.
+//! A large state is written in pieces.
 
 use super::*;
 use crate::EntryId;
@@ -24,7 +24,7 @@ impl Frozen for Flushed {
 }
 
 /// Writes a state of `len` bytes as a snapshot, and checks the written bytes. `goes_on` is called
-/// between bursts, and cancels the snapshot by returning false. Returns the byte counts at which
+/// between pieces, and cancels the snapshot by returning false. Returns the byte counts at which
 /// `goes_on` was called, and whether the whole state was written.
 fn written(len: usize, hint: Option<u64>, goes_on: impl Fn(u64) -> bool) -> (Vec<u64>, bool) {
     let mut persister = MemoryPersister::new();
@@ -56,21 +56,19 @@ fn written(len: usize, hint: Option<u64>, goes_on: impl Fn(u64) -> bool) -> (Vec
 }
 
 #[test]
-fn a_large_state_is_written_in_bursts() {
+fn a_large_state_may_pause_after_every_piece_and_a_small_one_never() {
     let len = 7 << 20;
-    let (asked, is_written) = written(len, None, |_| true);
-    assert!(is_written);
-    assert_eq!(asked.len(), 3, "{asked:?}");
-    let lens = asked.windows(2).map(|pair| pair[1] - pair[0]);
-    assert!(lens.into_iter().all(|len| len.abs_diff(BURST_BYTES_MAX) <= PIECE_BYTES as u64));
-    // A smaller state is written in smaller bursts.
-    let (asked, _) = written(len, Some(len as u64), |_| true);
-    assert_eq!(asked.len(), len / PIECE_BYTES - 1, "{asked:?}");
+    for hint in [None, Some(len as u64)] {
+        let (asked, is_written) = written(len, hint, |_| true);
+        assert!(is_written);
+        assert_eq!(asked.len(), len / PIECE_BYTES - 1, "{asked:?}");
+        assert!(asked.windows(2).all(|pair| pair[1] - pair[0] == PIECE_BYTES as u64));
+    }
     assert_eq!(written(PIECE_BYTES, Some(7), |_| true), (Vec::new(), true));
 }
 
 #[test]
 fn an_unwanted_snapshot_is_abandoned() {
     let (asked, is_written) = written(7 << 20, None, |written| written < 3 << 20);
-    assert!(!is_written && asked.len() == 2, "{asked:?}");
+    assert!(!is_written && asked.len() == (3 << 20) / PIECE_BYTES, "{asked:?}");
 }
