@@ -95,6 +95,7 @@ fn only_the_codec_files_name_the_serialisation_library() {
 fn only_the_listed_files_contain_unsafe_code() {
     let files = [
         "storage/src/fs/mmap.rs",
+        "storage/src/fs/writeback.rs",
         "mapreduce/src/engine/simd.rs",
         "lua/build.rs",
         "lua/src/vm",

@@ -2,6 +2,7 @@
 //! return errors that name the operation and the file.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -199,6 +200,11 @@ impl File {
     pub(crate) fn write_synced(&self, bytes: &[u8], offset: u64) -> Result<(), StorageError> {
         self.write_at(bytes, offset)?;
         self.sync()
+    }
+
+    /// See [`FsFile::start_writeback`].
+    pub(crate) fn start_writeback(&self, range: Range<u64>) {
+        self.file.start_writeback(range);
     }
 
     pub(crate) fn sync(&self) -> Result<(), StorageError> {

@@ -1,5 +1,4 @@
-//! Memory-maps snapshot files, closed segments and spill files. This is the only `unsafe` code in
-//! this crate.
+//! Memory-maps snapshot files, closed segments and spill files.
 //!
 //! A mapping is exposed as a `&[u8]`, so its bytes must not change for as long as it exists. The
 //! compiler cannot check that for a file. The rule holds because this crate never modifies or
@@ -15,16 +14,24 @@ use std::sync::Arc;
 
 use memmap2::{Advice, Mmap, MmapOptions};
 
+use super::handle::{Handle, LARGE_FILE_BYTES};
 use crate::SnapshotBytes;
 
 /// The size of each prefetch request. Linux limits a request to the device's read-ahead size, which
 /// by default is at least this large.
 const PREFETCH_BYTES: usize = 128 << 10;
 
+struct Mapping {
+    map: Mmap,
+    /// Keeps a large file open until after it is unmapped. If the file has been deleted by then, it
+    /// is freed by the closing of this handle, which happens in the background, and not by `munmap`.
+    _handle: Option<Handle>,
+}
+
 // Errors from `madvise` are ignored, because the advice affects only performance.
-impl SnapshotBytes for Mmap {
+impl SnapshotBytes for Mapping {
     fn bytes(&self) -> &[u8] {
-        self
+        &self.map
     }
 
     fn is_mapped(&self) -> bool {
@@ -32,13 +39,13 @@ impl SnapshotBytes for Mmap {
     }
 
     fn expect_lookups(&self, range: Range<usize>) {
-        _ = self.advise_range(Advice::Random, range.start, range.len());
+        _ = self.map.advise_range(Advice::Random, range.start, range.len());
     }
 
     fn prefetch(&self, range: Range<usize>) {
-        let end = range.end.min(self.len());
+        let end = range.end.min(self.map.len());
         for at in (range.start..end).step_by(PREFETCH_BYTES) {
-            _ = self.advise_range(Advice::WillNeed, at, PREFETCH_BYTES.min(end - at));
+            _ = self.map.advise_range(Advice::WillNeed, at, PREFETCH_BYTES.min(end - at));
         }
     }
 }
@@ -67,8 +74,7 @@ pub(crate) fn map(file: &File, offset: u64, len: usize) -> io::Result<Arc<dyn Sn
     // - A segment is mapped only up to the end of its last batch, and only if it is not the last
     //   segment read. Recovery may still write its seal, but the seal lies beyond the mapped range.
     //   After that the file is only renamed and unlinked.
-    // - A spill or scratch file is already unlinked, and its only descriptor is closed once it is
-    //   mapped.
+    // - A spill or scratch file is already unlinked, and nothing writes to it once it is mapped.
     // - Unlinking leaves the mapping and its pages intact.
     // - The mapping is read-only, `offset + len` lies within the file (checked above), and the
     //   `Mmap` owns the address range until its last `Arc` is dropped.
@@ -77,7 +83,11 @@ pub(crate) fn map(file: &File, offset: u64, len: usize) -> io::Result<Arc<dyn Sn
     // when an evicted page is read again. A truncation or a read failure raises SIGBUS on the next
     // access. Where that can happen, `DiskOptions::map_files` should be turned off.
     let map = unsafe { MmapOptions::new().offset(offset).len(len).map(file)? };
-    Ok(Arc::new(map))
+
+    // Without a free descriptor, the mapping still works. Dropping it may then block for longer.
+    let is_large = len as u64 >= LARGE_FILE_BYTES;
+    let handle = is_large.then(|| file.try_clone().ok()).flatten().map(Handle::from);
+    Ok(Arc::new(Mapping { map, _handle: handle }))
 }
 
 #[cfg(test)]
@@ -96,6 +106,26 @@ mod tests {
         std::fs::remove_file(&path).unwrap();
         assert_eq!(bytes.bytes(), &[7; 904]);
         assert!(map(&file, 4096, 0).unwrap().bytes().is_empty());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn only_the_map_of_a_large_file_keeps_a_descriptor() {
+        for (len, expected) in [(LARGE_FILE_BYTES - 1, 0), (LARGE_FILE_BYTES, 1)] {
+            let (file, path) = tempfile::NamedTempFile::new().unwrap().into_parts();
+            file.set_len(len).unwrap();
+            let descriptors = || {
+                let links = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+                let targets = links.filter_map(|link| std::fs::read_link(link.path()).ok());
+                targets.filter(|target| target.file_name() == path.file_name()).count()
+            };
+
+            let bytes = map(&file, 0, usize::try_from(len).unwrap()).unwrap();
+            drop(file);
+            assert_eq!(descriptors(), expected);
+            drop(bytes);
+            assert_eq!(descriptors(), 0);
+        }
     }
 
     #[test]

@@ -12,14 +12,17 @@
 //!   later sync succeeds.
 
 mod direct_io;
+mod handle;
 mod mmap;
 mod real;
 #[cfg(any(test, feature = "simulation", feature = "power-cut"))]
 pub(crate) mod simulation;
 mod write_buffer;
+mod writeback;
 
 use std::any::Any;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -122,6 +125,11 @@ pub(crate) trait FsFile: Send + Sync {
     fn allocate(&self, len: u64) -> io::Result<()> {
         let _ = len;
         Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Starts writing the bytes in `range` to the disk, so that a later sync has less to do. It
+    /// neither waits nor makes anything durable.
+    fn start_writeback(&self, range: Range<u64>) {
+        let _ = range;
     }
     /// Makes content and length durable.
     fn sync_data(&self) -> io::Result<()>;

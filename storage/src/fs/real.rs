@@ -6,12 +6,14 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
 use super::direct_io::{DirectFile, DirectReader};
-use super::{Fs, FsFile, LockGuard, OpenMode, mmap};
+use super::handle::Handle;
+use super::{Fs, FsFile, LockGuard, OpenMode, mmap, writeback};
 use crate::SnapshotBytes;
 
 /// Only the owner may read what a peer stores.
@@ -41,12 +43,12 @@ impl Fs for RealFs {
         let file = options.open(path)?;
         let is_log = matches!(mode, OpenMode::WriteLog | OpenMode::CreateLog);
         let direct = if is_log { DirectFile::open(path) } else { None };
-        Ok(Arc::new(RealFile { file, direct, direct_reader: None }))
+        Ok(Arc::new(RealFile { direct, direct_reader: None, file: file.into() }))
     }
 
     fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn FsFile>> {
-        let file = File::open(path)?;
-        Ok(Arc::new(RealFile { file, direct: None, direct_reader: DirectReader::open(path) }))
+        let file = File::open(path)?.into();
+        Ok(Arc::new(RealFile { direct: None, direct_reader: DirectReader::open(path), file }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -129,11 +131,12 @@ fn locked(
 }
 
 struct RealFile {
-    file: File,
     /// A second handle to the file, for direct writes.
     direct: Option<DirectFile>,
     /// A second handle to the file, for direct reads.
     direct_reader: Option<DirectReader>,
+    /// Declared last, so that it is closed after the other handles.
+    file: Handle,
 }
 
 impl FsFile for RealFile {
@@ -158,7 +161,11 @@ impl FsFile for RealFile {
     /// On macOS, `rustix` implements this with `F_PREALLOCATE` and `ftruncate`.
     #[cfg(any(target_os = "linux", target_os = "macos"))]
     fn allocate(&self, len: u64) -> io::Result<()> {
-        Ok(rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, len)?)
+        Ok(rustix::fs::fallocate(&*self.file, rustix::fs::FallocateFlags::empty(), 0, len)?)
+    }
+
+    fn start_writeback(&self, range: Range<u64>) {
+        writeback::start(&self.file, range);
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -11,10 +11,14 @@ use crate::format::{CHUNK_BYTES, HEAD_BYTES, PartRef, SnapshotFooter, SnapshotHe
 use crate::fs::OpenMode;
 use crate::{SnapshotBytes, StorageError};
 
-/// The number of chunks written between two syncs: 2 MiB. Each of these syncs delays the log's
-/// syncs by a few milliseconds. A single sync at the end of a large snapshot would delay them for
-/// seconds.
+/// The number of chunks written between two syncs: 2 MiB. A single sync at the end of a large
+/// snapshot would delay the log's syncs for seconds.
 const CHUNKS_UNSYNCED: usize = (2 << 20) / CHUNK_BYTES;
+
+/// The writeback of the chunks is started in steps of this many: 256 KiB. If the sync had to write
+/// all 2 MiB at once, the log's syncs would wait behind it for several milliseconds. Syncing each
+/// step instead would limit the snapshot's speed on a disk whose syncs are slow.
+const CHUNKS_PER_WRITEBACK: usize = (256 << 10) / CHUNK_BYTES;
 
 /// The disk space of the preallocated spare log segments. When the disk is full, a snapshot borrows
 /// that space by deleting the spares.
@@ -116,6 +120,10 @@ impl FileWriter {
         self.chunk.clear();
         if self.crcs.len().is_multiple_of(CHUNKS_UNSYNCED) {
             self.file.sync()?;
+        } else if self.crcs.len().is_multiple_of(CHUNKS_PER_WRITEBACK) {
+            let end = at + CHUNK_BYTES;
+            let start = end - CHUNKS_PER_WRITEBACK * CHUNK_BYTES;
+            self.file.start_writeback(start as u64..end as u64);
         }
         Ok(())
     }
