@@ -227,3 +227,19 @@ fn corruption_of_an_open_snapshot_is_reported_with_its_offset() {
         }
     }
 }
+
+#[test]
+fn a_part_is_written_back_in_small_steps_between_its_syncs() {
+    const STEP_BYTES: u64 = 256 << 10;
+    let disk = super::SimFs::new();
+    let persister = super::open(&disk).unwrap();
+    let mut writer = persister.snapshot_stage().begin(meta(1), &[]).unwrap();
+    let syncs_before = disk.syncs();
+    writer.write(&vec![7; 4 << 20]).unwrap();
+
+    // Every eighth step is a sync instead.
+    let starts = (0..16).filter(|nth| nth % 8 != 7).map(|nth| HEAD_BYTES as u64 + nth * STEP_BYTES);
+    let expected: Vec<_> = starts.map(|start| start..start + STEP_BYTES).collect();
+    assert_eq!(disk.writebacks(), expected);
+    assert_eq!(disk.syncs() - syncs_before, 2);
+}

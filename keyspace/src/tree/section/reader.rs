@@ -150,10 +150,11 @@ impl Section {
         found: &mut Ahead<&'a [u8]>,
     ) {
         let blocks: Ahead<_> = positions.iter().map(|position| self.block_at(*position)).collect();
-        let passes = |(block, position): (&Option<&Block>, &u64)| {
+        let check_filter = |(block, position): (Option<&Block>, &u64)| {
             block.is_some_and(|block| self.may_hold(block, *position))
         };
-        let passed: Ahead<bool> = blocks.iter().zip(&*positions).map(passes).collect();
+        let passed: Ahead<bool> =
+            blocks.iter().copied().zip(&*positions).map(check_filter).collect();
 
         let mut hits = Ahead::new();
         for ((position, block), has_passed) in take(positions).into_iter().zip(blocks).zip(passed) {

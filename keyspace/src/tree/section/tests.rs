@@ -7,6 +7,7 @@ use oarlock_storage::{EntryId, Part};
 use super::*;
 use crate::key::{CHUNKS, KeyRef, Record, Value, space_begin};
 use crate::snapshot::tests::section_of;
+use crate::tree::fetch_ahead::{Ahead, KEYS_AHEAD};
 
 fn part_of(bytes: Vec<u8>) -> Part {
     Part::new(EntryId::default(), Arc::new(bytes))
@@ -38,6 +39,26 @@ fn every_record_can_be_looked_up_and_iterated_from_in_both_formats() {
                 let later = space_records[nth / 3 * 3 + 3..].iter().copied();
                 assert!(section.iter_from(absent.position).take(4).eq(later.take(4)), "{nth}");
             }
+        }
+    }
+}
+
+#[test]
+fn prefetching_finds_the_bytes_near_each_record_and_leaves_absent_positions() {
+    let records = records(1200, &[7; 700]);
+    let absent = space_begin(CHUNKS + 2);
+    let section = Section::of_whole(&part_of(section_of(&[3], 0, records.iter().copied())));
+    for batch in records.chunks(KEYS_AHEAD) {
+        let present = batch.iter().map(|record| record.key.position);
+        let mut positions = [absent].into_iter().chain(present).collect();
+        let mut found = Ahead::new();
+        section.take_found(&mut positions, &mut found);
+
+        assert_eq!(*positions, [absent]);
+        assert_eq!(found.len(), batch.len());
+        for (record, bytes) in batch.iter().zip(found) {
+            let stored = section.get(record.key).unwrap().key.bytes;
+            assert!(bytes[..bytes.len().min(4 << 10)].as_ptr_range().contains(&stored.as_ptr()));
         }
     }
 }

@@ -1,11 +1,14 @@
 //! A large state is written in pieces.
 
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use super::*;
 use crate::EntryId;
 use crate::SnapshotMeta;
 use crate::replicated::state_machine::Frozen;
 use crate::rules::SnapshotReason;
-use oarlock_storage::{Batch, MemoryPersister, Persister};
+use oarlock_storage::{Batch, MemoryPersister, Part, PartMerge, Persister};
 
 /// A frozen state and its length hint. It calls `flush` after its first 1000 bytes.
 struct Flushed(Vec<u8>, Option<u64>);
@@ -71,4 +74,59 @@ fn a_large_state_may_pause_after_every_piece_and_a_small_one_never() {
 fn an_unwanted_snapshot_is_abandoned() {
     let (asked, is_written) = written(7 << 20, None, |written| written < 3 << 20);
     assert!(!is_written && asked.len() == (3 << 20) / PIECE_BYTES, "{asked:?}");
+}
+
+/// A state of 1 MiB on top of one part, for which it starts a merge that never ends. The merge counts the bytes that it
+/// is asked to read.
+struct Merging(Vec<Part>, Arc<AtomicU64>);
+
+struct CountingMerge(Arc<AtomicU64>);
+
+impl PartMerge for CountingMerge {
+    fn advance(&mut self, bytes: u64, _: &mut dyn Write) -> io::Result<bool> {
+        self.0.fetch_add(bytes, Ordering::Relaxed);
+        Ok(false)
+    }
+}
+
+impl Frozen for Merging {
+    fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
+        out.write_all(&vec![7; 1 << 20])
+    }
+
+    fn below(&self) -> &[Part] {
+        &self.0
+    }
+
+    fn next_merge(
+        &self,
+        _: &[Part],
+        _: &[Range<usize>],
+    ) -> Option<(Range<usize>, Box<dyn PartMerge>)> {
+        Some((0..1, Box::new(CountingMerge(Arc::clone(&self.1)))))
+    }
+}
+
+#[test]
+fn a_merge_keeps_up_with_a_snapshot_one_piece_at_a_time() {
+    let read_bytes = Arc::new(AtomicU64::new(0));
+    let below = vec![Part::new(EntryId::new(1, 1), Arc::new(vec![7]))];
+    let frozen = FrozenState {
+        meta: SnapshotMeta { last_included: EntryId::new(2, 1), ..SnapshotMeta::default() },
+        why: SnapshotReason::LogIsLong { limit: 1 },
+        state: Box::new(Merging(below, Arc::clone(&read_bytes))),
+    };
+
+    let mut read_at_pauses = vec![0];
+    let mut pause = |_| {
+        read_at_pauses.push(read_bytes.load(Ordering::Relaxed));
+        true
+    };
+    let stage = MemoryPersister::new().snapshot_stage();
+    frozen.write_staged(&*stage, &mut Merges::default(), &mut pause).unwrap().unwrap();
+    read_at_pauses.push(read_bytes.load(Ordering::Relaxed));
+
+    assert_eq!(read_at_pauses.last(), Some(&(READ_PER_WRITTEN_BYTE << 20)));
+    let longest_step = read_at_pauses.windows(2).map(|pair| pair[1] - pair[0]).max();
+    assert_eq!(longest_step, Some(PIECE_BYTES as u64));
 }

@@ -64,6 +64,9 @@ struct Disk {
     unmade: Option<Unmade>,
     /// The size of a physical sector; 0 means the same as a logical sector.
     block_bytes: usize,
+    /// The ranges of files whose writeback was started, in order.
+    #[cfg(test)]
+    writebacks: Vec<std::ops::Range<u64>>,
 }
 
 #[derive(Clone, Default)]
@@ -175,6 +178,11 @@ impl SimFs {
     /// How many bytes were written to files so far.
     pub fn written_bytes(&self) -> u64 {
         self.0.lock().written_bytes
+    }
+
+    #[cfg(test)]
+    pub(crate) fn writebacks(&self) -> Vec<std::ops::Range<u64>> {
+        self.0.lock().writebacks.clone()
     }
 
     /// The operations that were tried after the planned fault.

@@ -98,6 +98,11 @@ impl FsFile for SimFile {
         Ok(())
     }
 
+    #[cfg(test)]
+    fn start_writeback(&self, range: std::ops::Range<u64>) {
+        self.disk.lock().writebacks.push(range);
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         let mut disk = self.disk.lock();
         disk.syncs += 1;
