@@ -14,24 +14,24 @@ use std::sync::Arc;
 
 use memmap2::{Advice, Mmap, MmapOptions};
 
-use super::handle::{Handle, LARGE_FILE_BYTES};
+use super::release::{HoldsFile, ReleasedInBackground};
 use crate::SnapshotBytes;
 
 /// The size of each prefetch request. Linux limits a request to the device's read-ahead size, which
 /// by default is at least this large.
 const PREFETCH_BYTES: usize = 128 << 10;
 
-struct Mapping {
-    map: Mmap,
-    /// Keeps a large file open until after it is unmapped. If the file has been deleted by then, it
-    /// is freed by the closing of this handle, which happens in the background, and not by `munmap`.
-    _handle: Option<Handle>,
+impl HoldsFile for Mmap {
+    /// A mapping cannot tell whether its file has been deleted, so this assumes that it has.
+    fn freed_bytes(&self) -> u64 {
+        self.len() as u64
+    }
 }
 
 // Errors from `madvise` are ignored, because the advice affects only performance.
-impl SnapshotBytes for Mapping {
+impl SnapshotBytes for ReleasedInBackground<Mmap> {
     fn bytes(&self) -> &[u8] {
-        &self.map
+        self
     }
 
     fn is_mapped(&self) -> bool {
@@ -39,13 +39,13 @@ impl SnapshotBytes for Mapping {
     }
 
     fn expect_lookups(&self, range: Range<usize>) {
-        _ = self.map.advise_range(Advice::Random, range.start, range.len());
+        _ = self.advise_range(Advice::Random, range.start, range.len());
     }
 
     fn prefetch(&self, range: Range<usize>) {
-        let end = range.end.min(self.map.len());
+        let end = range.end.min(self.len());
         for at in (range.start..end).step_by(PREFETCH_BYTES) {
-            _ = self.map.advise_range(Advice::WillNeed, at, PREFETCH_BYTES.min(end - at));
+            _ = self.advise_range(Advice::WillNeed, at, PREFETCH_BYTES.min(end - at));
         }
     }
 }
@@ -56,7 +56,11 @@ impl SnapshotBytes for Mapping {
 /// The caller must have just written the content, or verified it through `read`. The content must
 /// never change again. That holds for a complete snapshot file, for the batches of a closed
 /// segment, and for a spill file (a temporary file with values that were moved out of memory).
-pub(crate) fn map(file: &File, offset: u64, len: usize) -> io::Result<Arc<dyn SnapshotBytes>> {
+pub(super) fn map(
+    file: &ReleasedInBackground<File>,
+    offset: u64,
+    len: usize,
+) -> io::Result<Arc<dyn SnapshotBytes>> {
     if len == 0 {
         return Ok(Arc::new(Vec::new()));
     }
@@ -74,7 +78,8 @@ pub(crate) fn map(file: &File, offset: u64, len: usize) -> io::Result<Arc<dyn Sn
     // - A segment is mapped only up to the end of its last batch, and only if it is not the last
     //   segment read. Recovery may still write its seal, but the seal lies beyond the mapped range.
     //   After that the file is only renamed and unlinked.
-    // - A spill or scratch file is already unlinked, and nothing writes to it once it is mapped.
+    // - A spill or scratch file is already unlinked, and its only descriptor is closed once it is
+    //   mapped.
     // - Unlinking leaves the mapping and its pages intact.
     // - The mapping is read-only, `offset + len` lies within the file (checked above), and the
     //   `Mmap` owns the address range until its last `Arc` is dropped.
@@ -82,12 +87,8 @@ pub(crate) fn map(file: &File, offset: u64, len: usize) -> io::Result<Arc<dyn Sn
     // Two risks remain. Another program could modify or truncate the file, and the disk could fail
     // when an evicted page is read again. A truncation or a read failure raises SIGBUS on the next
     // access. Where that can happen, `DiskOptions::map_files` should be turned off.
-    let map = unsafe { MmapOptions::new().offset(offset).len(len).map(file)? };
-
-    // Without a free descriptor, the mapping still works. Dropping it may then block for longer.
-    let is_large = len as u64 >= LARGE_FILE_BYTES;
-    let handle = is_large.then(|| file.try_clone().ok()).flatten().map(Handle::from);
-    Ok(Arc::new(Mapping { map, _handle: handle }))
+    let map = unsafe { MmapOptions::new().offset(offset).len(len).map(&**file)? };
+    Ok(Arc::new(ReleasedInBackground::new(map, Arc::clone(file.dir()))))
 }
 
 #[cfg(test)]
@@ -101,31 +102,11 @@ mod tests {
         let path = dir.path().join("f");
         let mut file = File::create_new(&path).unwrap();
         file.write_all(&[7; 5000]).unwrap();
-        let file = File::open(&path).unwrap();
+        let file = ReleasedInBackground::new(File::open(&path).unwrap(), dir.path().into());
         let bytes = map(&file, 4096, 904).unwrap();
         std::fs::remove_file(&path).unwrap();
         assert_eq!(bytes.bytes(), &[7; 904]);
         assert!(map(&file, 4096, 0).unwrap().bytes().is_empty());
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn only_the_map_of_a_large_file_keeps_a_descriptor() {
-        for (len, expected) in [(LARGE_FILE_BYTES - 1, 0), (LARGE_FILE_BYTES, 1)] {
-            let (file, path) = tempfile::NamedTempFile::new().unwrap().into_parts();
-            file.set_len(len).unwrap();
-            let descriptors = || {
-                let links = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
-                let targets = links.filter_map(|link| std::fs::read_link(link.path()).ok());
-                targets.filter(|target| target.file_name() == path.file_name()).count()
-            };
-
-            let bytes = map(&file, 0, usize::try_from(len).unwrap()).unwrap();
-            drop(file);
-            assert_eq!(descriptors(), expected);
-            drop(bytes);
-            assert_eq!(descriptors(), 0);
-        }
     }
 
     #[test]
@@ -134,6 +115,7 @@ mod tests {
         let mut file = File::create_new(dir.path().join("f")).unwrap();
         file.write_all(&[7; 100]).unwrap();
         let file = File::open(dir.path().join("f")).unwrap();
+        let file = ReleasedInBackground::new(file, dir.path().into());
         assert!(map(&file, 4096, 1 << 20).is_err());
     }
 }

@@ -12,9 +12,9 @@
 //!   later sync succeeds.
 
 mod direct_io;
-mod handle;
 mod mmap;
 mod real;
+mod release;
 #[cfg(any(test, feature = "simulation", feature = "power-cut"))]
 pub(crate) mod simulation;
 mod write_buffer;

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::direct_io::{DirectFile, DirectReader};
-use super::handle::Handle;
+use super::release::{HoldsFile, ReleasedInBackground};
 use super::{Fs, FsFile, LockGuard, OpenMode, mmap, writeback};
 use crate::SnapshotBytes;
 
@@ -43,11 +43,15 @@ impl Fs for RealFs {
         let file = options.open(path)?;
         let is_log = matches!(mode, OpenMode::WriteLog | OpenMode::CreateLog);
         let direct = if is_log { DirectFile::open(path) } else { None };
-        Ok(Arc::new(RealFile { direct, direct_reader: None, file: file.into() }))
+        Ok(Arc::new(RealFile {
+            direct,
+            direct_reader: None,
+            file: released_in_background(file, path),
+        }))
     }
 
     fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn FsFile>> {
-        let file = File::open(path)?.into();
+        let file = released_in_background(File::open(path)?, path);
         Ok(Arc::new(RealFile { direct: None, direct_reader: DirectReader::open(path), file }))
     }
 
@@ -136,7 +140,18 @@ struct RealFile {
     /// A second handle to the file, for direct reads.
     direct_reader: Option<DirectReader>,
     /// Declared last, so that it is closed after the other handles.
-    file: Handle,
+    file: ReleasedInBackground<File>,
+}
+
+fn released_in_background(file: File, path: &Path) -> ReleasedInBackground<File> {
+    ReleasedInBackground::new(file, path.parent().unwrap_or(path).into())
+}
+
+impl HoldsFile for File {
+    fn freed_bytes(&self) -> u64 {
+        let deleted = self.metadata().ok().filter(|metadata| metadata.nlink() == 0);
+        deleted.map_or(0, |metadata| metadata.len())
+    }
 }
 
 impl FsFile for RealFile {
