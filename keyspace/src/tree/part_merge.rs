@@ -23,6 +23,9 @@ pub(super) struct SectionMerge {
     compaction_filter: CompactionFilter,
     /// Each step reads this many times as many bytes as it is asked to.
     speed: u64,
+    /// How much more the steps so far have read than they should. A step reads whole records, so it can exceed its
+    /// budget by far. Later steps read less, or else large values would make the merge run faster than intended.
+    excess_bytes: u64,
     cleared_spaces: u64,
     /// `None` until the head is written.
     writer: Option<SectionWriter>,
@@ -51,7 +54,15 @@ impl SectionMerge {
             Input { section, hidden_spaces, cursor: Cell::default() }
         };
         let inputs = sections.into_iter().rev().map(input).collect();
-        Self { inputs, newest, compaction_filter, speed, cleared_spaces, writer: None }
+        Self {
+            inputs,
+            newest,
+            compaction_filter,
+            speed,
+            excess_bytes: 0,
+            cleared_spaces,
+            writer: None,
+        }
     }
 
     /// Writes the header of the merged section, which is a copy of the newest section's header. Its content does not
@@ -68,6 +79,11 @@ impl SectionMerge {
 
 impl PartMerge for SectionMerge {
     fn advance(&mut self, bytes: u64, out: &mut dyn Write) -> io::Result<bool> {
+        let due_bytes = bytes.saturating_mul(self.speed);
+        let Some(budget_bytes) = due_bytes.checked_sub(self.excess_bytes) else {
+            self.excess_bytes -= due_bytes;
+            return Ok(false);
+        };
         let mut writer = self.writer.take().map_or_else(|| self.write_head(out), Ok)?;
 
         let damage = OnceCell::new();
@@ -92,11 +108,12 @@ impl PartMerge for SectionMerge {
             if self.compaction_filter.keeps(record) {
                 writer.push(out, record)?;
             }
-            if read_bytes.get() >= bytes.saturating_mul(self.speed) {
+            if read_bytes.get() >= budget_bytes {
                 break false;
             }
         };
         drop(records);
+        self.excess_bytes = read_bytes.get().saturating_sub(budget_bytes);
         damage.into_inner().map_or(Ok(()), Err)?;
 
         if is_done {
@@ -108,5 +125,34 @@ impl PartMerge for SectionMerge {
             self.writer = Some(writer);
         }
         Ok(is_done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use oarlock_storage::{EntryId, Part};
+
+    use super::*;
+    use crate::key::{CHUNKS, KeyRef, Record, Value, space_begin};
+    use crate::snapshot::tests::section_of;
+
+    #[test]
+    fn steps_that_are_shorter_than_a_record_do_not_speed_the_merge_up() {
+        const STEP_BYTES: usize = 1 << 10;
+        const VALUE_BYTES: usize = 4 * STEP_BYTES;
+        let value = Some(Value { bytes: &[7; VALUE_BYTES][..], ..Value::default() });
+        let key = |nth| KeyRef { position: space_begin(CHUNKS) + nth, bytes: b"k" };
+        let bytes = section_of(&[3], 0, (0..20).map(|nth| Record { key: key(nth), value }));
+        let section = Section::of_whole(&Part::new(EntryId::default(), Arc::new(bytes)));
+
+        let filter = CompactionFilter::default();
+        let mut merge = SectionMerge::new(vec![section.clone()], section, filter, 1);
+        let mut merged = Vec::new();
+        for _ in 0..16 {
+            assert!(!merge.advance(STEP_BYTES as u64, &mut merged).unwrap());
+        }
+        assert_eq!(merged.len() / VALUE_BYTES, 4);
     }
 }

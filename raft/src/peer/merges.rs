@@ -54,7 +54,7 @@ impl Merges {
         take(&mut self.freed_bytes)
     }
 
-    /// Drops the merges that have not ended, and frees their space.
+    /// Drops the merges that have not ended. If the disk is short of space, theirs is free when this returns.
     pub(crate) fn abandon_running(&mut self) {
         self.running.clear();
     }

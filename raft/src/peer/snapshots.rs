@@ -18,8 +18,8 @@ use crate::peer::jobs::{FrozenState, Job};
 use crate::peer::merges::{Merges, READ_PER_WRITTEN_BYTE};
 use crate::peer::pace::Pace;
 
-/// The size of each write to the storage, and of each step of a merge. The thread may pause after each such piece. A
-/// client's write that has to wait for the CPU or the disk is therefore delayed by at most one piece.
+/// The size of each write to the storage, and normally of each step of a merge. The thread may pause after each such
+/// piece, so that it never keeps the CPU or the disk from the clients' writes for long.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// While no snapshot is being written, the thread advances the merges a piece at a time. After each piece, it pauses

@@ -46,15 +46,16 @@ fn every_record_can_be_looked_up_and_iterated_from_in_both_formats() {
 #[test]
 fn prefetching_finds_the_bytes_near_each_record_and_leaves_absent_positions() {
     let records = records(1200, &[7; 700]);
-    let absent = space_begin(CHUNKS + 2);
+    // The first lies in no block, and the Bloom filter rejects the second.
+    let absent = [space_begin(CHUNKS + 2), space_begin(CHUNKS) + 1];
     let section = Section::of_whole(&part_of(section_of(&[3], 0, records.iter().copied())));
     for batch in records.chunks(KEYS_AHEAD) {
         let present = batch.iter().map(|record| record.key.position);
-        let mut positions = [absent].into_iter().chain(present).collect();
+        let mut positions = absent.into_iter().chain(present).collect();
         let mut found = Ahead::new();
         section.take_found(&mut positions, &mut found);
 
-        assert_eq!(*positions, [absent]);
+        assert_eq!(*positions, absent);
         assert_eq!(found.len(), batch.len());
         for (record, bytes) in batch.iter().zip(found) {
             let stored = section.get(record.key).unwrap().key.bytes;

@@ -14,17 +14,17 @@ fn pace(began_at: u64) -> Pace {
     Pace { why, index: 1, total: TOTAL, began_at, resumed_at }
 }
 
-/// Simulates writing a snapshot of 1 GiB in bursts of 2 MiB, while the log grows by `log_grows`
+/// Simulates writing a snapshot of 1 GiB in steps of 2 MiB, while the log grows by `log_grows`
 /// bytes per second. Returns the log's final size, the total time, the shortest pause and the
 /// longest pause. Pauses in the first and the last tenth of the snapshot are ignored.
 fn written_while(began_at: u64, log_grows: u64) -> (u64, Duration, Duration, Duration) {
-    const BURST: u64 = 2 * MIB;
+    const STEP: u64 = 2 * MIB;
     let pace = pace(began_at);
     let grown = |now: Duration| u128::from(log_grows) * now.as_micros() / 1_000_000;
     let log = |now| began_at + u64::try_from(grown(now)).expect("it is not written for years");
     let mut now = Duration::ZERO;
     let mut rests = Vec::new();
-    for written in (1..=TOTAL / BURST).map(|bursts| bursts * BURST) {
+    for written in (1..=TOTAL / STEP).map(|steps| steps * STEP) {
         now += WORK;
         let rest = pace.pause_after(WORK, written, log(now), 0, true);
         rests.push(rest);

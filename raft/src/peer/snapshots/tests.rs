@@ -10,8 +10,8 @@ use crate::replicated::state_machine::Frozen;
 use crate::rules::SnapshotReason;
 use oarlock_storage::{Batch, MemoryPersister, Part, PartMerge, Persister};
 
-/// A frozen state and its length hint. It calls `flush` after its first 1000 bytes.
-struct Flushed(Vec<u8>, Option<u64>);
+/// A frozen state that calls `flush` after its first 1000 bytes.
+struct Flushed(Vec<u8>);
 
 impl Frozen for Flushed {
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
@@ -20,16 +20,12 @@ impl Frozen for Flushed {
         out.flush()?;
         out.write_all(others)
     }
-
-    fn len_hint(&self) -> Option<u64> {
-        self.1
-    }
 }
 
 /// Writes a state of `len` bytes as a snapshot, and checks the written bytes. `goes_on` is called
 /// between pieces, and cancels the snapshot by returning false. Returns the byte counts at which
 /// `goes_on` was called, and whether the whole state was written.
-fn written(len: usize, hint: Option<u64>, goes_on: impl Fn(u64) -> bool) -> (Vec<u64>, bool) {
+fn written(len: usize, goes_on: impl Fn(u64) -> bool) -> (Vec<u64>, bool) {
     let mut persister = MemoryPersister::new();
     persister.load();
     let content: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
@@ -37,7 +33,7 @@ fn written(len: usize, hint: Option<u64>, goes_on: impl Fn(u64) -> bool) -> (Vec
     let frozen = FrozenState {
         meta: SnapshotMeta { last_included, ..SnapshotMeta::default() },
         why: SnapshotReason::DiskIsFull,
-        state: Box::new(Flushed(content.clone(), hint)),
+        state: Box::new(Flushed(content.clone())),
     };
     let mut asked = Vec::new();
     let mut goes_on = |written| {
@@ -61,18 +57,16 @@ fn written(len: usize, hint: Option<u64>, goes_on: impl Fn(u64) -> bool) -> (Vec
 #[test]
 fn a_large_state_may_pause_after_every_piece_and_a_small_one_never() {
     let len = 7 << 20;
-    for hint in [None, Some(len as u64)] {
-        let (asked, is_written) = written(len, hint, |_| true);
-        assert!(is_written);
-        assert_eq!(asked.len(), len / PIECE_BYTES - 1, "{asked:?}");
-        assert!(asked.windows(2).all(|pair| pair[1] - pair[0] == PIECE_BYTES as u64));
-    }
-    assert_eq!(written(PIECE_BYTES, Some(7), |_| true), (Vec::new(), true));
+    let (asked, is_written) = written(len, |_| true);
+    assert!(is_written);
+    assert_eq!(asked.len(), len / PIECE_BYTES - 1, "{asked:?}");
+    assert!(asked.windows(2).all(|pair| pair[1] - pair[0] == PIECE_BYTES as u64));
+    assert_eq!(written(PIECE_BYTES, |_| true), (Vec::new(), true));
 }
 
 #[test]
 fn an_unwanted_snapshot_is_abandoned() {
-    let (asked, is_written) = written(7 << 20, None, |written| written < 3 << 20);
+    let (asked, is_written) = written(7 << 20, |written| written < 3 << 20);
     assert!(!is_written && asked.len() == (3 << 20) / PIECE_BYTES, "{asked:?}");
 }
 
