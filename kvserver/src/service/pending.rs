@@ -75,11 +75,11 @@
 //! because the leader is then merely busy, and hedges would add to its load. It does not hedge during a large transfer
 //! either.
 //!
-//! The exception is a change of settings or users, which is hedged after 500 ms even if the probes are answered or a
-//! transfer is in progress. The node that receives such a change must pass it on to all other groups, and may be cut off
-//! from one of them. If the gateway's user has restricted permissions, that node replaces the change's request id, so
+//! The exception is a change of settings or users. The node that receives it must pass it on to all other groups, and
+//! may be cut off from one of them. So it is hedged after 500 ms even if the probes are answered, and a short one even
+//! during a transfer. If the gateway's user has restricted permissions, that node replaces the change's request id, so
 //! every hedge would execute the change again. In that case the change is hedged only if the node is known to be cut
-//! off.
+//! off, and never during a transfer.
 //!
 //! Nothing is hedged while the leader reports that it is working. With a time-out below 2 s, the probe interval and
 //! these delays shrink in proportion.
@@ -282,10 +282,7 @@ impl PendingRequests {
 
         let hedge = |(&id, request): (&PendingId, &mut PendingRequest)| {
             let delay = match workload {
-                // A transfer explains why a reply is slow, and a hedge would compete with it for the link. But a change
-                // of settings cannot wait for the transfer: a node that is cut off from another group gives up on that
-                // group after its own deadline, and its error would then end the request.
-                _ if is_transferring && !request.involves_other_groups => return None,
+                _ if is_transferring && !request.is_hedged_during_transfers() => return None,
                 // The session table does not deduplicate this request, so a hedge may execute it a second time. Hedge
                 // it only if the leader's node is known to be cut off, and not merely because the reply is slow.
                 _ if !request.is_deduplicated => is_cut_off.then_some(hedge_delay)?,

@@ -56,6 +56,9 @@ use crate::service::messages::KvReply;
 use crate::service::request::{Action, RequestOutcome, ServiceRequest};
 use crate::service::timing::RETRY_PAUSE;
 
+/// A longer change of settings, such as a function library, may itself be the transfer that delays its reply.
+const SHORT_CHANGE_BYTES: usize = 64 << 10;
+
 /// The callback that receives the outcome of a request.
 pub(in crate::service) type OnOutcome =
     Box<dyn FnOnce(Result<RequestOutcome, ExecuteError>) + Send>;
@@ -406,6 +409,16 @@ impl PendingRequest {
     /// Whether this is a slow command that `leader` has not answered yet.
     pub(super) fn is_slow_command_at(&self, (_, leader): Leader) -> bool {
         self.request.takes_turn() && self.awaited_leader() == leader
+    }
+
+    /// A transfer explains why a reply is slow, and a hedge would compete with it for the link. But a change of settings
+    /// cannot wait for the transfer to end. A node that is cut off from another group gives up on that group after its
+    /// own deadline, and its error would then end the request.
+    ///
+    /// The change must be deduplicated, because the first attempt may arrive after a later change, and would undo it.
+    pub(super) fn is_hedged_during_transfers(&self) -> bool {
+        let Action::CallShard { command, .. } = &self.request.action else { return false };
+        self.involves_other_groups && self.is_deduplicated && command.len() <= SHORT_CHANGE_BYTES
     }
 
     /// Whether the request needs a request id and has none.

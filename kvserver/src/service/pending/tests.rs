@@ -211,16 +211,18 @@ fn a_request_is_hedged_only_if_the_leader_answers_no_probe_and_no_bytes_move() {
 }
 
 #[virtual_time::test]
-fn a_change_of_settings_is_hedged_even_during_a_transfer() {
-    for is_deduplicated in [true, false] {
-        let requests = PendingRequests::new(LATE_AFTER);
-        let Write { mut request, ids, .. } = Write::new();
+fn a_short_deduplicated_change_of_settings_is_hedged_even_during_a_transfer() {
+    for (len, is_deduplicated, hedges) in [(100, true, 1), (100, false, 0), (1 << 20, true, 0)] {
+        let command = vec![7; len].into();
+        let action = Action::CallShard { writes: true, has_long_answer: false, command };
+        let mut request = PendingRequest::new(ServiceRequest::new(action, None), Box::new(drop));
         request.involves_other_groups = true;
         request.is_deduplicated = is_deduplicated;
-        requests.begin_attempt(requests.add(request).unwrap(), PATH.leader, &ids);
+        let requests = PendingRequests::new(LATE_AFTER);
+        requests.begin_attempt(requests.add(request).unwrap(), PATH.leader, &Arc::default());
 
         let path = PathStatus { is_transferring: true, is_cut_off: true, ..PATH };
-        assert_eq!(hedges_in_a_while(&requests, path), [0]);
+        assert_eq!(hedges_in_a_while(&requests, path).len(), hedges, "{len}, {is_deduplicated}");
     }
 }
 

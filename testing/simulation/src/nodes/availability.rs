@@ -13,7 +13,7 @@ use oarlock_kernel::{Host, elapsed};
 
 use super::excuse::Excuse;
 use super::features::Feature;
-use super::plan::is_gateway;
+use super::plan::{is_gateway, is_restricted_gateway};
 use super::world::{Fault, World, name_of};
 use crate::engine::invariant::Invariant;
 use crate::engine::random::secs;
@@ -91,6 +91,7 @@ pub(super) fn check(
     let mut excuse = own_excuse.or_else(|| excuse_for(world, &failure, time.clone()));
     if invariant == Invariant::GatewaysHideFaults {
         excuse = excuse.or_else(|| late_election(world, &failure, time));
+        excuse = excuse.or_else(|| unhedged_change(world, front, &failure));
     }
     world.fail_at_end_unless(excuse, invariant, || {
         format!(
@@ -108,6 +109,15 @@ fn late_election(world: &World, failure: &Failure<'_>, time: Range<Duration>) ->
     let are_votes_slow = world.plan.has(Feature::SlowNodeLinks) && world.plan.may_congest_links();
     let cause = are_votes_slow.then_some(Excuse::SlowNetwork).or_else(|| world.long_command(time));
     cause.filter(|_| TIMEOUT_ERRORS.iter().any(|code| error.starts_with(code)))
+}
+
+/// Returns the `Excuse` for `failure`, if it says that a change of settings has not reached all groups, and the gateway
+/// `front` may have been unable to send that change through another node.
+fn unhedged_change(world: &World, front: Host, failure: &Failure<'_>) -> Option<Excuse> {
+    let Failure::Error(error) = failure else { return None };
+    let is_incomplete = error.starts_with("UNKNOWNRESULT the change is made");
+    (is_incomplete && is_restricted_gateway(front) && world.plan.may_congest_links())
+        .then_some(Excuse::RestrictedGateway)
 }
 
 fn excuse_for(world: &World, failure: &Failure<'_>, time: Range<Duration>) -> Option<Excuse> {

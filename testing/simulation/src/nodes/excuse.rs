@@ -23,6 +23,8 @@ pub(super) enum Excuse {
     FullDisks,
     /// A group was removed while links were congested. This excuses only the disconnection of subscribers.
     RemovedGroup,
+    /// A gateway with restricted permissions does not hedge a change of settings while its link is congested.
+    RestrictedGateway,
 }
 
 impl Excuse {
@@ -40,6 +42,7 @@ impl Excuse {
                 "While full disks make the group answer writes with `MISCONF`, reads go on"
             }
             Self::RemovedGroup => "A removed group keeps its last messages for 5 s",
+            Self::RestrictedGateway => "if a node or a link fails. It may also fail with",
         }
     }
 }
@@ -61,6 +64,7 @@ mod tests {
             KilledClient,
             FullDisks,
             RemovedGroup,
+            RestrictedGateway,
         ];
         for excuse in all {
             assert!(page.contains(excuse.quote()), "{excuse:?}");

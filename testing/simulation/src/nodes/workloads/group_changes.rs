@@ -1,5 +1,6 @@
 //! Adds and removes groups, and moves slots, as an operator does.
 
+use std::thread::sleep;
 use std::time::Duration;
 
 use oarlock_shards::node::GroupChange;
@@ -9,7 +10,7 @@ use crate::engine::counters::Counter;
 use crate::engine::random::{millis, secs};
 use crate::nodes::excuse::Excuse;
 use crate::nodes::operator::Operator;
-use crate::nodes::world::{OpenExcuse, World};
+use crate::nodes::world::{Phase, World};
 
 const GROUPS_MAX: usize = 4;
 
@@ -18,7 +19,6 @@ const GROUPS_MAX: usize = 4;
 const REMOVAL_AFTERMATH: Duration = secs(10);
 
 pub(super) fn run(world: &World) {
-    let mut removal: Option<OpenExcuse<'_>> = None;
     loop {
         world.pause_during_faults(millis(100)..secs(4));
         let operator = Operator::at(world.any_node());
@@ -27,9 +27,6 @@ pub(super) fn run(world: &World) {
             return;
         }
         let Some(before) = report.ok().filter(|it| it.moving.is_none()) else { continue };
-        if let Some(removal) = removal.take() {
-            removal.end_in(REMOVAL_AFTERMATH);
-        }
 
         let groups: Vec<GroupId> = before.groups.iter().map(|group| group.group).collect();
         let group = world.pick(&groups);
@@ -40,12 +37,36 @@ pub(super) fn run(world: &World) {
             1 | 2 if group != groups[0] && world.permille(700) => GroupChange::Remove(group),
             _ => GroupChange::Move(first_slot..first_slot + SLOTS / 4, group),
         };
-        if matches!(change, GroupChange::Remove(_)) && world.plan.may_congest_links() {
-            removal = Some(world.begin_excuse(Excuse::RemovedGroup));
-        }
-        if operator.begin(&before, change).is_ok() {
+        let removed = match change {
+            GroupChange::Remove(group) if world.plan.may_congest_links() => Some(group),
+            _ => None,
+        };
+        let excuse = removed.map(|_| world.begin_excuse(Excuse::RemovedGroup));
+        let has_begun = operator.begin(&before, change).is_ok();
+        if has_begun {
             world.record_request();
             world.count(Counter::GroupChanges);
         }
+        if let Some((group, excuse)) = removed.zip(excuse) {
+            let settled = before.settled + u64::from(has_begun);
+            let aftermath =
+                if is_removed(world, group, settled) { REMOVAL_AFTERMATH } else { Duration::ZERO };
+            excuse.end_in(aftermath);
+        }
     }
+}
+
+/// Waits until a node reports at least `settled` changes and no moving slots, and returns whether `group` has left the
+/// cluster. If the cluster has healed before that is known, assumes that it has.
+fn is_removed(world: &World, group: GroupId, settled: u64) -> bool {
+    while world.is_before(Phase::Healed) {
+        // The pause also lets a request whose outcome is unknown take effect.
+        sleep(secs(1));
+        let report = Operator::at(world.any_node()).groups();
+        if let Some(report) = report.ok().filter(|it| it.moving.is_none() && it.settled >= settled)
+        {
+            return report.groups.iter().all(|it| it.group != group);
+        }
+    }
+    true
 }
