@@ -14,6 +14,10 @@ use crate::tree::compaction_filter::CompactionFilter;
 use crate::tree::merge::Merged;
 use crate::tree::section::{Cursor, Section, SectionWriter};
 
+/// After a record that is much longer than a step, the merge skips at most this many steps. Such records are cheap to
+/// copy, and a few of them can fill a small disk, so their space should be reclaimed soon.
+const SKIPPED_STEPS_MAX: u64 = 3;
+
 /// A merge that is under way.
 pub(super) struct SectionMerge {
     /// Newest first.
@@ -80,10 +84,11 @@ impl SectionMerge {
 impl PartMerge for SectionMerge {
     fn advance(&mut self, bytes: u64, out: &mut dyn Write) -> io::Result<bool> {
         let due_bytes = bytes.saturating_mul(self.speed);
-        let Some(budget_bytes) = due_bytes.checked_sub(self.excess_bytes) else {
+        if self.excess_bytes >= due_bytes {
             self.excess_bytes -= due_bytes;
             return Ok(false);
-        };
+        }
+        let budget_bytes = due_bytes - self.excess_bytes;
         let mut writer = self.writer.take().map_or_else(|| self.write_head(out), Ok)?;
 
         let damage = OnceCell::new();
@@ -113,7 +118,8 @@ impl PartMerge for SectionMerge {
             }
         };
         drop(records);
-        self.excess_bytes = read_bytes.get().saturating_sub(budget_bytes);
+        let excess_bytes = read_bytes.get().saturating_sub(budget_bytes);
+        self.excess_bytes = excess_bytes.min(due_bytes.saturating_mul(SKIPPED_STEPS_MAX));
         damage.into_inner().map_or(Ok(()), Err)?;
 
         if is_done {
@@ -138,11 +144,12 @@ mod tests {
     use crate::key::{CHUNKS, KeyRef, Record, Value, space_begin};
     use crate::snapshot::tests::section_of;
 
-    #[test]
-    fn steps_that_are_shorter_than_a_record_do_not_speed_the_merge_up() {
-        const STEP_BYTES: usize = 1 << 10;
-        const VALUE_BYTES: usize = 4 * STEP_BYTES;
-        let value = Some(Value { bytes: &[7; VALUE_BYTES][..], ..Value::default() });
+    const STEP_BYTES: usize = 1 << 10;
+
+    /// How many records with values of `value_bytes` a merge copies in 16 steps.
+    fn records_in_16_steps(value_bytes: usize) -> usize {
+        let bytes = vec![7; value_bytes];
+        let value = Some(Value { bytes: &bytes[..], ..Value::default() });
         let key = |nth| KeyRef { position: space_begin(CHUNKS) + nth, bytes: b"k" };
         let bytes = section_of(&[3], 0, (0..20).map(|nth| Record { key: key(nth), value }));
         let section = Section::of_whole(&Part::new(EntryId::default(), Arc::new(bytes)));
@@ -153,6 +160,11 @@ mod tests {
         for _ in 0..16 {
             assert!(!merge.advance(STEP_BYTES as u64, &mut merged).unwrap());
         }
-        assert_eq!(merged.len() / VALUE_BYTES, 4);
+        merged.len() / value_bytes
+    }
+
+    #[test]
+    fn a_merge_skips_up_to_three_steps_after_a_long_record() {
+        assert_eq!([2, 4, 8].map(|steps| records_in_16_steps(steps * STEP_BYTES)), [8, 4, 4]);
     }
 }
