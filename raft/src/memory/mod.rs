@@ -100,12 +100,19 @@ pub fn state_bytes_max() -> Option<u64> {
     address_bytes().map(|bytes| bytes / 4)
 }
 
-/// Whether `ulimit -v` leaves enough address space to map a file of `len` bytes. The address space that the process
-/// needs to grow to its memory [`limit()`] does not count as free.
+/// Whether `ulimit -v` leaves enough address space to map a file of `len` bytes.
 pub(crate) fn can_map(len: u64) -> bool {
-    let Some(space) = address_bytes().and_then(|_| system::address_space()) else { return true };
+    len <= mappable_bytes()
+}
+
+/// The address space that `ulimit -v` leaves for mapping more files; `u64::MAX` without that limit. The address space
+/// that the process needs to grow to its memory [`limit()`] does not count as free.
+pub(crate) fn mappable_bytes() -> u64 {
+    let Some(space) = address_bytes().and_then(|_| system::address_space()) else {
+        return u64::MAX;
+    };
     let to_grow = limit().bytes.saturating_sub(system::data_bytes());
-    space.left() >= len.saturating_add(to_grow)
+    space.left().saturating_sub(to_grow)
 }
 
 /// The [`limit()`], divided by the number of running peers.

@@ -26,6 +26,7 @@ use crate::comparison::{Outcome, Round};
 use crate::error::{self, SnapshotError, Stopped};
 use crate::log::memory_bytes;
 use crate::memory::spill::{Spiller, spill_entries};
+use crate::memory::{mappable_bytes, running_peers};
 use crate::peer::Shared;
 use crate::peer::applier::{ServiceGone, Sink, Taken};
 use crate::peer::jobs::{FrozenState, Job, TakenView};
@@ -342,7 +343,10 @@ impl<M: StateMachine> MachineSink<M> {
         self.spiller.set_state_bytes_max(allowance.state_bytes_max);
         let Some(((meta, current), why)) = begun else { return };
         if let Some(free_bytes) = self.disk.free_bytes() {
-            self.served.machine.set_free_disk_bytes(free_bytes, self.disk.own_bytes());
+            // Every snapshot file is mapped, so address space limits compaction in the same way as disk space does.
+            let mappable_bytes = mappable_bytes();
+            let own_bytes = self.disk.own_bytes().min(mappable_bytes / running_peers());
+            self.served.machine.set_free_disk_bytes(free_bytes.min(mappable_bytes), own_bytes);
         }
         match capture_state(&mut self.served, current.as_ref(), why) {
             Ok(CapturedState::Small(content)) => {

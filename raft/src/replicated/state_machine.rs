@@ -260,7 +260,7 @@ pub trait StateMachine: Send + 'static {
     }
 
     /// Called before each [`freeze`](Self::freeze) with the free disk space, if that is known, and
-    /// with this peer's share of it.
+    /// with this peer's share of it. Under `ulimit -v`, only space that can also be mapped counts.
     #[doc(hidden)]
     fn set_free_disk_bytes(&mut self, free_bytes: u64, own_bytes: u64) {
         let _ = (free_bytes, own_bytes);
