@@ -27,9 +27,9 @@
 //! - The write is a slow command from another node, and a reply of at least 64 KiB has not fitted into the leader's
 //!   memory for unsent replies to nodes and gateways. The leader *throttles* the sender until a reply of that size
 //!   would fit, and the sender's deadline clock is stopped meanwhile.
-//! - Raft accepts no commands, because the leader is handing over its leadership. That includes a leader that is about
-//!   to step down because it is in quarantine or its own disk is full. The condition ends when another peer leads, or
-//!   when the transfer times out.
+//! - Raft accepts no commands. During a leadership transfer, that lasts until another peer leads or the transfer times
+//!   out. A leader that is in quarantine, or whose own disk is full, refuses commands until another peer leads or that
+//!   condition ends.
 //! - The write would be the first timestamped entry of its group, and the leader has received no clock reading from
 //!   another node for about 2 s. During those 2 s the write waits in the queue. Group 1 is an exception: its leader
 //!   then uses its own clock instead of rejecting the write.
@@ -113,6 +113,7 @@ use crate::service::timing::{QUEUE_WAIT_MAX, TICK};
 enum Wait {
     /// The leader may be about to raise the feature level, and a new store must execute its first request at the
     /// highest level. Ends when the level thread has asked the members, and has raised the level if they agree.
+    /// After a raise, the request also waits until the new level's size limits have been applied, for at most 0.5 s.
     FeatureLevel,
     /// A new leader has not yet applied all entries of earlier leaders, and the request depends on them. Those entries
     /// may raise the feature level, or may contain a slow command. Ends when a read barrier (an empty linearizable

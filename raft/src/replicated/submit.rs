@@ -15,6 +15,8 @@
 //! | for the log's next segment file, when the current one is nearly full | that file has been filled with zeros. A background thread normally does that in advance | `storage/src/disk/segment_pool.rs` |
 //! | while the log writer makes a finished snapshot the current one | that is durable. On a full disk, the log writer also deletes the obsolete files first | `writer.rs` |
 //! | for space on the leader's own disk, if the disk filled up after the append and the majority needs this copy | space is free, which is checked every 250 ms, or another peer leads | `rules/state/disk_space.rs` |
+//! | for a new log segment, after the disk was full | a spare segment has been created, which is retried every 500 ms. A snapshot that has borrowed the spares' space must first return it | `storage/src/disk/segment_pool.rs` |
+//! | to be resent to a follower that the majority needs, after a call to it has failed | 10 ms have passed, or one heartbeat interval after consecutive failures | `rules/state/progress.rs` |
 //! | for replication | a majority has synced the entry. A leader that loses its majority steps down, and the next leader commits or overwrites the entry | `rules/replication.rs` |
 //! | for a follower that the majority needs, but that cannot take entries | that follower has acknowledged earlier messages, caught up from the log or a snapshot, applied half of its backlog, or freed disk space | `rules/state/progress.rs`, `rules/unsaved.rs`, `rules/state/disk_space.rs` |
 //! | while a backup has frozen the commit index | the backup releases it, or the hold expires | `rules/commit_hold.rs` |

@@ -32,7 +32,8 @@
 //!   restarts after a single round that took more than 3 s, as happens behind a long-running command. A flush does not
 //!   wait for a migration, and is refused.
 //! - For the script of an `EVALSHA` in its request, if the group is not known to have it. The wait ends when the group
-//!   confirms the script, when the script has been copied from another group, or when every group has been asked.
+//!   confirms the script, when the script has been copied from another group, when every other group with a leader has
+//!   been asked, or when the query to its own group fails.
 //! - Behind a broadcast in its request, until all groups have replied to that broadcast.
 //! - For a second attempt, if this process did not know that a second group was added, and sent the request straight to
 //!   group 1. Group 1 returns the request unexecuted, and the router then sends each operation to its owner.

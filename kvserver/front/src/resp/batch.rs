@@ -26,7 +26,7 @@
 //! | while its lane has two requests in flight. A lane for one of several groups already waits with one request in flight, unless 32 clients or 512 commands are waiting | a result arrives, or 10 ms have passed |
 //! | for clients that have just received replies, and are expected to send again | they have sent, no command has arrived for 150 µs, 1 ms has passed, or 32 clients or 512 commands are waiting |
 //! | while 256 requests of its kind are in flight | one of them completes; there is no time limit |
-//! | while the results of the requests in flight could [fill their memory budget](result_budget) | one of them completes. If it has timed out, the commands of its lane that waited behind it get `TRYAGAIN` |
+//! | while the results of the requests in flight could [fill their memory budget](result_budget) | one of them completes, or more client memory becomes free, which enlarges the budget. If a request has timed out, the commands of its lane that waited behind it get `TRYAGAIN` |
 //!
 //! In the lane for pipelines that need several groups, the threshold in the table's second row is
 //! 1,024 commands instead of 512.

@@ -79,6 +79,9 @@
 //! | `Kills` | is `CLIENT KILL`, which also withholds earlier replies that have not been sent | continues |
 //! | `BackgroundReply` | is `SAVE`, `SYNC`, or a command that a gateway forwards to a node, such as `ACL LIST` | is dropped |
 //!
+//! A transaction waits at its `EXEC` in `CatchUp` if it contains a subscription, and in `ClusterQuery` if it contains a
+//! command about all clients. Its writes are sent only afterwards.
+//!
 //! # Disconnection
 //!
 //! In the tables, "continues" means that an orderly close alone does not cancel the write, because a script may close

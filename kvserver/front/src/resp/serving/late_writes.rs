@@ -24,6 +24,8 @@
 //! The wait for a new connection to be accepted counts too. Its exact length is unknown, so input that is already there
 //! when an event loop takes the connection counts as waiting since the kernel's accept queue was last empty. The
 //! estimate can be too long: after a start that took 2 s, every queued connection with input is late, even the newest.
+//! A gateway that inherits its listening socket cannot know when the queue was last empty. So the connections that are
+//! already queued with input count as late, however short its restart was.
 //!
 //! If a socket's receive buffer is full, the client's close (its FIN) is queued behind the bytes
 //! that did not fit, so the node cannot see it. The first write of a late connection with a full
@@ -46,7 +48,7 @@
 //! | for a new connection to be accepted, while a gateway with socket activation restarts | the next gateway has started; there is no time limit |
 //! | for a new connection to be accepted, if the port requires a password and has 128 connections more than its client limit | another connection closes. Without a password, the new connection is refused instead |
 //! | for a new connection to be accepted, if the process has no free file descriptor | one is free, which is checked every 100 ms |
-//! | for a new connection's protocol detection and TLS handshake | they complete; an unfinished handshake closes the connection after 10 s |
+//! | for a new connection's protocol detection and TLS handshake | they complete; an unfinished handshake closes the connection after 10 s. An event loop spends about 2 ms per round on handshakes, and commands that arrive with the client's last handshake message share that wait |
 //! | for the rest of its bytes, or for the `EXEC` of its transaction | the client sends them; if it disconnects first, nothing is executed |
 //! | in the socket, for a memory [permit](super::permits), if an argument has at least 64 KiB, or if memory is scarce and at least 16 KiB are unread | memory is free, or no other connection of its event loop holds a permit. If the holders make no progress for 2.5 s, and none of them is waiting for the store, the command proceeds without a permit |
 //! | for a memory permit, if it is a write of at least 64 KiB, key eviction is behind, and no other large write of its event loop waits for key eviction | memory is free, no other connection of its event loop holds a permit, the holders stall for 2.5 s as above, or the client closes its side |
@@ -56,7 +58,7 @@
 //! | for the event loop, which is serving other connections or has ended this one's time slice | the next round of the event loop |
 //! | while this process is paused, as in a suspended virtual machine | the process resumes; there is no time limit |
 //! | for a drain | 0.5 s have passed, 5 MiB have arrived, the client's close is seen, or memory becomes scarce (except after a process pause or a blocking command) |
-//! | for its event loop to distribute earlier pub/sub messages, if it publishes | the undistributed messages take at most a quarter of their limit. A subscriber that reads too slowly is disconnected, and delays no publisher |
+//! | for its event loop to distribute earlier pub/sub messages, if it or another command of its connection's request is `PUBLISH` or `SPUBLISH` | the undistributed messages take at most a quarter of their limit. A subscriber that reads too slowly is disconnected, and delays no publisher |
 //!
 //! A complete request is checked once more before it joins a batch. If it has at least 2 KiB, and together with other
 //! requests in flight would exceed three quarters of the clients' memory, it gets `TRYAGAIN` instead of waiting. The
