@@ -53,6 +53,33 @@ fn a_node_adapts_when_its_memory_limit_is_lowered_and_raised() {
 }
 
 #[test]
+fn a_node_under_ulimit_v_keeps_accepting_overwrites_of_as_much_data_as_it_may_hold() {
+    const KEYS: u64 = 630;
+    const VALUE_BYTES: usize = 200_000;
+    const OVERWRITES: u64 = 2500;
+
+    // The data takes 120 MiB, which is just below a quarter of the limit.
+    let _machine = machine::reserve();
+    let mut cluster = Cluster::in_temp_dir(program(), tempfile::tempdir().unwrap());
+    cluster.place(1, Addrs::free());
+    let mut limited = Command::new("sh");
+    limited.args(["-c", r#"ulimit -v 524288 && exec "$0" "$@""#]);
+    limited.arg(program().command().get_program());
+    cluster.start(1, cluster.serve(1).command(limited)).unwrap();
+    cluster.log(1).wait_for("serves clients on");
+    let mut redis = redis_at(cluster.client_addr(1));
+    wait_for("a write", || redis::cmd("DEL").arg("key").exec(&mut redis).ok());
+
+    let mut random = fastrand::Rng::with_seed(1);
+    let overwritten = (0..OVERWRITES).map(|_| random.u64(..KEYS));
+    let value = vec![7; VALUE_BYTES];
+    for (nth, key) in (0..KEYS).chain(overwritten).enumerate() {
+        let result = redis::cmd("SET").arg(key).arg(&value).exec(&mut redis);
+        assert_eq!(result.map_err(|error| error.to_string()), Ok(()), "write {nth}");
+    }
+}
+
+#[test]
 fn too_little_memory_is_refused_before_anything_is_created() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
