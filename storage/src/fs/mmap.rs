@@ -29,7 +29,7 @@ impl HoldsFile for Mmap {
 }
 
 // Errors from `madvise` are ignored, because the advice affects only performance.
-impl SnapshotBytes for ReleasedInBackground<Mmap> {
+impl SnapshotBytes for Mmap {
     fn bytes(&self) -> &[u8] {
         self
     }
@@ -47,6 +47,24 @@ impl SnapshotBytes for ReleasedInBackground<Mmap> {
         for at in (range.start..end).step_by(PREFETCH_BYTES) {
             _ = self.advise_range(Advice::WillNeed, at, PREFETCH_BYTES.min(end - at));
         }
+    }
+}
+
+impl SnapshotBytes for ReleasedInBackground<Mmap> {
+    fn bytes(&self) -> &[u8] {
+        self
+    }
+
+    fn is_mapped(&self) -> bool {
+        true
+    }
+
+    fn expect_lookups(&self, range: Range<usize>) {
+        Mmap::expect_lookups(self, range);
+    }
+
+    fn prefetch(&self, range: Range<usize>) {
+        Mmap::prefetch(self, range);
     }
 }
 
