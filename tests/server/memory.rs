@@ -72,7 +72,7 @@ fn a_node_under_ulimit_v_keeps_accepting_overwrites_of_as_much_data_as_it_may_ho
 
     let mut random = fastrand::Rng::with_seed(1);
     let overwritten = (0..OVERWRITES).map(|_| random.u64(..KEYS));
-    let value = vec![7; VALUE_BYTES];
+    let value = vec![7_u8; VALUE_BYTES];
     for (nth, key) in (0..KEYS).chain(overwritten).enumerate() {
         let result = redis::cmd("SET").arg(key).arg(&value).exec(&mut redis);
         assert_eq!(result.map_err(|error| error.to_string()), Ok(()), "write {nth}");
