@@ -258,6 +258,11 @@ fn the_runs_that_have_found_bugs_pass() {
             "ballast,full-store,large-messages,large-writes,lock-renewal,registers,streams,cut-link,empty-directory,\
              gateways,groups,many-gateways,member-list,slow-client-links",
         ),
+        (
+            319_529_243,
+            "caches,full-store,jobs,lock-renewal,long-scripts,new-channels,permissions,registers,restores,streams,\
+             transactions,users,gateways,groups,limited-replicas,more-nodes,small-memory",
+        ),
     ];
     for (seed, features) in runs {
         run_passing_seeds(seed..seed + 1, with_features(features));

@@ -35,6 +35,11 @@
 //! one client. With several groups, the other groups' requests already keep the nodes busy, so a
 //! small second request would add cost without adding throughput.
 //!
+//! The limits in the last two rows apply to all lanes together, so a slow group can use them up. A lane with no request
+//! in flight therefore sends one anyway, once every request in flight is at least 200 ms old. Without this rule, a long
+//! script in one group would delay the renewal of a lock in another group, which does not pause key expiry for it.
+//! Groups that reply promptly exceed the limits by one request in total, and each slow group by one more.
+//!
 //! While more than 64 MiB are queued, a new command gets `TRYAGAIN` instead of waiting. A command
 //! stays in its batch if its client disconnects. The time in the queue counts towards the 2 s after
 //! which a write is *late*: the store's sender then returns the write unsent, so that the front end
@@ -48,9 +53,9 @@
 //!
 //! - Pipelines that need several groups share their requests, so each also waits for the slowest group of the other
 //!   clients' pipelines.
-//! - All groups share a queue's limits on the requests in flight, on their results and on the waiting commands. A slow
-//!   group can use those up, and commands for healthy groups then wait, or get `TRYAGAIN`. Once a group is known to have
-//!   no leader, its new commands use the queue `Repeats`, and no longer delay ordinary commands.
+//! - All groups share a queue's limits. If a slow group has used up those on the requests in flight, the healthy groups
+//!   send one request at a time. If its waiting commands fill the queue, their commands get `TRYAGAIN`. Once a group is
+//!   known to have no leader, its new commands use the queue `Repeats`, and no longer delay ordinary commands.
 
 pub(super) mod closed_loop;
 pub(super) mod result_budget;
@@ -95,8 +100,11 @@ const RESERVED_COMMANDS_MAX: usize = 64;
 /// callers' identities, and the leader's timestamp.
 const NOTES_MAX: usize = 3;
 
-/// With this many requests of one kind in flight, no more are sent, however long commands wait.
+/// With this many requests of one kind in flight, a lane that has one of them sends no more, however long commands wait.
 const IN_FLIGHT_MAX: usize = 256;
+
+/// A request that has been in flight for this long is assumed to be waiting for a slow group.
+const SLOW_REQUEST_MIN: Duration = Duration::from_millis(200);
 
 /// While the waiting commands of one kind exceed this size, further commands are rejected.
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -288,6 +296,8 @@ struct Lane {
     ops: usize,
     /// The number of its requests that the store has not answered yet.
     in_flight: usize,
+    /// When its latest request was sent.
+    sent_at: Option<Instant>,
 }
 
 /// The commands of one connection that wait for a request.
@@ -322,6 +332,12 @@ impl Lane {
         let enough_commands = if self.is_divided { COMMANDS_MAX } else { ENOUGH_COMMANDS };
         self.waiting.len() >= ENOUGH_CLIENTS || self.ops >= enough_commands
     }
+
+    /// When a request timed out, if the oldest waiting command was already waiting behind it.
+    fn timeout_ahead(&self) -> Option<Instant> {
+        let oldest = self.waiting.front()?.since;
+        self.timed_out_at.filter(|at| oldest <= *at)
+    }
 }
 
 impl CommandQueue {
@@ -343,11 +359,11 @@ impl CommandQueue {
         };
         let oldest = lane.waiting.front()?.since;
         if self.in_flight >= IN_FLIGHT_MAX {
-            None
+            self.overtakes_slow_groups_at(lane)
         } else if self.budget.is_full() {
             // The result budget is full. If a request of this lane has timed out, the commands that
             // were already waiting behind it are due now, so that they fail too.
-            lane.timed_out_at.filter(|at| oldest <= *at)
+            lane.timeout_ahead().or_else(|| self.overtakes_slow_groups_at(lane))
         } else if lane.in_flight >= in_flight_target {
             Some(oldest + HOLD_MAX)
         } else if self.expected_clients > 0 && !lane.has_enough() {
@@ -358,6 +374,15 @@ impl CommandQueue {
         }
     }
 
+    /// When `lane` may send a request although the requests in flight have used up the queue's limits. That is never
+    /// the case while it has a request in flight itself.
+    fn overtakes_slow_groups_at(&self, lane: &Lane) -> Option<Instant> {
+        let oldest = lane.waiting.front().filter(|_| lane.in_flight == 0)?.since;
+        let busy_lanes = self.lanes.values().filter(|it| it.in_flight > 0);
+        let newest_request = busy_lanes.filter_map(|it| it.sent_at).max()?;
+        Some(oldest.max(newest_request + SLOW_REQUEST_MIN))
+    }
+
     /// If a request is due, fills it with the oldest commands.
     fn pop_due_request(&mut self, store: &dyn Store, now: Instant) -> Option<DueRequest> {
         let (_, group) = self.next_due().filter(|(deadline, _)| *deadline <= now)?;
@@ -365,6 +390,7 @@ impl CommandQueue {
         let oldest = lane.waiting.front()?;
         let sharing = oldest.request.sharing;
         let since = oldest.since;
+        let is_refused = self.budget.is_full() && lane.timeout_ahead().is_some();
         stages::asked(since);
 
         // If the wait has run out, the clients that have not sent a command are no longer expected.
@@ -373,6 +399,7 @@ impl CommandQueue {
         }
         self.in_flight += 1;
         lane.in_flight += 1;
+        lane.sent_at = Some(now);
 
         let reserved = lane.waiting.len().min(RESERVED_COMMANDS_MAX);
         let mut batch = Batch::default();
@@ -421,7 +448,7 @@ impl CommandQueue {
         } else {
             AnswerSize::AtMost(answer_bytes_max)
         };
-        let charge = (!self.budget.is_full()).then(|| self.budget.charge(bytes, size));
+        let charge = (!is_refused).then(|| self.budget.charge(bytes, size));
         Some(DueRequest { group, since, ops, batch, parts, callers, charge })
     }
 }

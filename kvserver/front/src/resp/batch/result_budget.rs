@@ -68,7 +68,7 @@ impl Default for ResultBudget {
 }
 
 impl ResultBudget {
-    /// Whether no further request may be sent. One request may always be in flight.
+    /// Whether the charges exceed the budget. The first request always fits, however large its charge is.
     pub(super) fn is_full(&self) -> bool {
         self.charged_bytes > self.bytes_max
     }

@@ -392,3 +392,57 @@ fn each_group_has_requests_of_its_own_and_waits_for_no_other() {
     fixture.submit();
     assert_eq!(fixture.store.requests(), [1, 1], "beside other groups, and beside a turn");
 }
+
+/// A write to `group` that shares its request with no other command.
+fn lone_write(group: usize) -> StoreRequest {
+    request(Op::Del { keys: vec!["k".into(); group] }, group, Sharing::None)
+}
+
+/// Sends requests to group 1, which never answers, until the queue has reached one of its limits.
+fn stalled_by_first_group(result_budget: usize) -> Fixture {
+    let mut fixture = Fixture { forecast: UNEXPECTED, ..Fixture::new() };
+    fixture.batches.set_result_budget(result_budget);
+    for token in 100..=100 + IN_FLIGHT_MAX as u64 {
+        fixture.push(token, lone_write(1));
+    }
+    fixture.now += HOLD_MAX;
+    fixture.submit();
+    assert_eq!(fixture.batches.deadline(), None);
+    fixture
+}
+
+#[virtual_time::test]
+fn a_slow_group_that_has_used_up_the_limits_does_not_block_the_other_groups() {
+    for result_budget in [0, usize::MAX] {
+        let mut fixture = stalled_by_first_group(result_budget);
+        let _unanswered = std::mem::take(&mut *fixture.store.unanswered.lock());
+        fixture.push(1, lone_write(3));
+        assert_eq!(fixture.batches.deadline(), Some(fixture.now + SLOW_REQUEST_MIN));
+
+        fixture.now += SLOW_REQUEST_MIN + HOLD_MAX;
+        fixture.push(2, lone_write(2));
+        fixture.now += HOLD_MAX;
+        fixture.push(3, lone_write(3));
+        // The groups that reply send one request at a time, oldest first.
+        for (token, ops) in [(1, 3), (2, 2), (3, 3)] {
+            fixture.submit();
+            fixture.store.answer_all();
+            assert_eq!(fixture.answered(), [(token, Ok(ops))]);
+        }
+        assert_eq!(fixture.batches.deadline(), None);
+    }
+}
+
+#[virtual_time::test]
+fn each_slow_group_exceeds_the_limits_by_one_request_at_most() {
+    let mut fixture = stalled_by_first_group(0);
+    for (token, group) in (1..).zip([2, 2, 3, 3]) {
+        fixture.push(token, lone_write(group));
+    }
+    for in_flight in [2, 3, 3] {
+        fixture.now += SLOW_REQUEST_MIN;
+        fixture.submit();
+        assert_eq!(fixture.store.unanswered.lock().len(), in_flight);
+    }
+    assert_eq!(fixture.batches.deadline(), None);
+}
