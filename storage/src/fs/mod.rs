@@ -17,6 +17,7 @@ mod real;
 mod release;
 #[cfg(any(test, feature = "simulation", feature = "power-cut"))]
 pub(crate) mod simulation;
+mod space;
 mod write_buffer;
 mod writeback;
 

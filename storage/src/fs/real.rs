@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::direct_io::{DirectFile, DirectReader};
 use super::release::{HoldsFile, ReleasedInBackground};
-use super::{Fs, FsFile, LockGuard, OpenMode, mmap, writeback};
+use super::{Fs, FsFile, LockGuard, OpenMode, mmap, space, writeback};
 use crate::SnapshotBytes;
 
 /// Only the owner may read what a peer stores.
@@ -77,8 +77,7 @@ impl Fs for RealFs {
     }
 
     fn free_bytes(&self, dir: &Path) -> Option<u64> {
-        let disk = rustix::fs::statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
-        Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+        space::free_bytes(dir)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use oarlock_sync::threads::Thread;
 
-use super::{Fs as _, RealFs};
+use super::space;
 
 /// Freeing a file of at least this size may take tens of milliseconds.
 const LARGE_FILE_BYTES: u64 = 64 << 20;
@@ -56,7 +56,7 @@ impl<T: HoldsFile> Drop for ReleasedInBackground<T> {
         let bytes = holder.freed_bytes();
 
         // A file that is larger than the free space is released at once, because the caller may need its space next.
-        let is_space_plentiful = || RealFs.free_bytes(&self.dir).is_some_and(|free| free >= bytes);
+        let is_space_plentiful = || space::free_bytes(&self.dir).is_some_and(|free| free >= bytes);
         if bytes >= LARGE_FILE_BYTES && is_space_plentiful() {
             // If the thread cannot be started, the closure is dropped, which releases the file here.
             let thread = Thread::optional("oarlock-release").stack_bytes(STACK_BYTES);
