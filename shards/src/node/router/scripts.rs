@@ -69,35 +69,51 @@ pub(super) struct Supply {
 }
 
 impl Supply {
-    /// Starts the search for the script. It first asks the group that needs the script, which may already have it, and
-    /// then the other groups that have a leader.
+    /// Starts the search for the script. It first asks the group that needs the script, which may already have it.
     pub(super) fn begin(self) {
-        let mut sources = self.clients.view.get().open_groups();
-        sources.retain(|it| *it != self.group && self.clients.has_leader(*it));
-        sources.push(self.group);
-        self.ask_last_of(sources);
+        let (group, command) = (self.group, self.query());
+        Arc::clone(&self.clients).call(group, &command, move |result| match result {
+            Ok(ShardOutput::Script(Some(_))) => self.finish(true),
+            Ok(_) => self.ask_other_groups(),
+            Err(_) => self.finish(false),
+        });
     }
 
-    fn ask_last_of(self, mut sources: Vec<GroupId>) {
-        let Some(source) = sources.pop() else { return };
-        let command = ShardCommand::Script(self.hash[..].into());
-        Arc::clone(&self.clients).call(source, &command, move |result| match result {
-            Ok(ShardOutput::Script(Some(_))) if source == self.group => {
-                self.known.insert(self.group, self.hash);
-            }
-            Ok(ShardOutput::Script(Some(script))) => self.load(script),
-            Err(_) if source == self.group => {}
-            _ => self.ask_last_of(sources),
-        });
+    /// Asks all other groups that have a leader at once, and continues with the first one that has the script. If they
+    /// were asked in turn, a group that is busy with a slow command would delay the search.
+    fn ask_other_groups(self) {
+        let (clients, command) = (Arc::clone(&self.clients), self.query());
+        let mut sources = clients.view.get().open_groups();
+        sources.retain(|it| *it != self.group && clients.has_leader(*it));
+
+        let unserved = Arc::new(Mutex::new(Some(self)));
+        for source in sources {
+            let unserved = Arc::clone(&unserved);
+            clients.call(source, &command, move |result| {
+                let Ok(ShardOutput::Script(Some(script))) = result else { return };
+                let Some(supply) = unserved.lock().take() else { return };
+                supply.load(script);
+            });
+        }
+    }
+
+    fn query(&self) -> ShardCommand {
+        ShardCommand::Script(self.hash[..].into())
     }
 
     fn load(self, script: Bytes) {
         let words = vec!["SCRIPT".into(), "LOAD".into(), script];
         let load = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
         Arc::clone(&self.clients).call(self.group, &ShardCommand::Broadcast(load), move |result| {
-            if result.is_ok() {
-                self.known.insert(self.group, self.hash);
-            }
+            self.finish(result.is_ok());
         });
+    }
+
+    /// Lets the request continue. This takes `self` so that a callback owns the whole task: a closure that only used
+    /// some fields would not capture `_waiting`, and the request would continue before the script is loaded.
+    fn finish(self, has_script: bool) {
+        if has_script {
+            self.known.insert(self.group, self.hash);
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! Tests the router of a running node with two groups. The router thread normally starts every round of calls except a
 //! request's first. The test takes the place of that thread, so it can observe those rounds.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use crossbeam_channel::{bounded, unbounded};
 use oarlock_kvserver::resp::Done;
 use oarlock_kvserver::resp::Protocol;
@@ -23,6 +25,9 @@ const SECOND: GroupId = GroupId(2);
 const OF_FIRST: &str = "b";
 const OF_SECOND: &str = "a";
 
+const SCRIPT: &str = "return 1";
+const HASH: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+
 struct TestRouter {
     router: Router,
     next_rounds: Receiver<NextRound>,
@@ -39,9 +44,11 @@ impl TestRouter {
         let view = single.groups().view.get();
         let owners = [OF_FIRST, OF_SECOND].map(|key| view.likely_owner(key_slot(key.as_bytes())));
         assert_eq!(owners, [FIRST, SECOND]);
+        Self::from_parts(clients_of(&single), single)
+    }
 
+    fn from_parts(clients: Arc<GroupClients>, single: SingleNode) -> Self {
         let (sender, next_rounds) = unbounded();
-        let clients = clients_of(&single);
         let router = Router { clients, next_rounds: sender, scripts: Arc::default() };
         Self { router, next_rounds, single }
     }
@@ -63,14 +70,17 @@ impl TestRouter {
     }
 
     fn command(&self, words: &[&str]) -> (Vec<Answer>, usize) {
-        let words = words.iter().map(|word| (*word).into()).collect();
-        let op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
-        self.run(|done| self.router.execute_batch(vec![op], Vec::new(), done))
+        self.run(|done| self.router.execute_batch(vec![command(words)], Vec::new(), done))
     }
 
     fn keys_in(&self, group: GroupId) -> u64 {
         self.single.node.member_of(group).unwrap().status().keys
     }
+}
+
+fn command(words: &[&str]) -> Op {
+    let words = words.iter().map(|word| (*word).into()).collect();
+    Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }
 }
 
 fn increment(key: &str) -> Op {
@@ -124,7 +134,10 @@ impl End for Way {
 
 /// Clients that share nothing with the node but a copy of its placement.
 fn clients_without_replica(single: &SingleNode) -> Arc<GroupClients> {
-    let way: Arc<dyn End> = Arc::new(Way(single.node.to_peers()));
+    clients_through(Arc::new(Way(single.node.to_peers())), single)
+}
+
+fn clients_through(way: Arc<dyn End>, single: &SingleNode) -> Arc<GroupClients> {
     let links = Links::new(Cluster::of(PeerId(9), [(PeerId(1), way)].into()).connect);
     let to_first = links.connect(PeerId(1), "").unwrap();
     let replica = single.groups().member(SECOND).unwrap().id;
@@ -142,15 +155,14 @@ fn clients_without_replica(single: &SingleNode) -> Arc<GroupClients> {
     let view = SharedView::unwatched();
     view.update(|view| view.controller = Arc::clone(&single.groups().view.get().controller));
     let clients = GroupClients::new(view, start(FIRST, PeerId(1), to_first));
-    let calls = start(SECOND, replica, to_second);
-    let second = Client {
-        group: SECOND,
-        calls,
-        first_generation: 0,
-        replica_health: ReplicaHealth::Doubtful,
-    };
-    clients.others.write().insert(SECOND, second);
+    add_client(&clients, SECOND, start(SECOND, replica, to_second));
     clients
+}
+
+fn add_client(clients: &GroupClients, group: GroupId, calls: Arc<GroupClient>) {
+    let client =
+        Client { group, calls, first_generation: 0, replica_health: ReplicaHealth::Doubtful };
+    clients.others.write().insert(group, client);
 }
 
 #[virtual_time::test]
@@ -183,8 +195,6 @@ fn a_clerks_call_that_the_first_group_rejects_takes_effect_once_however_often_it
 
 #[virtual_time::test]
 fn a_script_is_brought_to_another_group_in_a_round_of_its_own_and_only_once() {
-    const SCRIPT: &str = "return 1";
-    const HASH: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
     let one = || vec![Answer::Reply(":1\r\n".into())];
 
     let test = TestRouter::new();
@@ -199,6 +209,91 @@ fn a_script_is_brought_to_another_group_in_a_round_of_its_own_and_only_once() {
         assert!(matches!(&answers[..], [Answer::Reply(it)] if it.starts_with(b"-NOSCRIPT")));
         assert_eq!(rounds, expected_rounds);
     }
+}
+
+#[virtual_time::test]
+fn a_script_that_may_have_to_be_copied_is_not_batched_with_its_groups_other_commands() {
+    let test = TestRouter::new();
+    let call = ["EVALSHA", HASH, "1", OF_SECOND];
+    test.command(&["EVAL", SCRIPT, "1", OF_FIRST]);
+    assert_eq!(test.router.destination_of(&[command(&call)]), Destination::SeveralGroups);
+
+    test.command(&call);
+    assert_eq!(test.router.destination_of(&[command(&call)]), Destination::Group(SECOND.0));
+}
+
+/// Loses the first call that contains a `SCRIPT LOAD`.
+struct LossyWay {
+    way: Way,
+    has_lost: AtomicBool,
+}
+
+impl End for LossyWay {
+    fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
+        let is_load = args.windows(4).any(|word| word == b"LOAD");
+        if is_load && !self.has_lost.swap(true, Ordering::SeqCst) {
+            return done.complete(None);
+        }
+        self.way.start(method, args, done);
+    }
+}
+
+#[virtual_time::test]
+fn a_request_waits_until_its_script_has_been_loaded() {
+    let single = SingleNode::with_two_groups();
+    let way = Arc::new(LossyWay { way: Way(single.node.to_peers()), has_lost: false.into() });
+    let clients = clients_through(Arc::clone(&way) as _, &single);
+    clients.context().hear_level(Level::TWO);
+    hear_of_leader(&clients, FIRST);
+
+    let test = TestRouter::from_parts(clients, single);
+    test.command(&["EVAL", SCRIPT, "1", OF_FIRST]);
+    let (answers, _) = test.command(&["EVALSHA", HASH, "1", OF_SECOND]);
+    assert!(way.has_lost.load(Ordering::SeqCst));
+    assert_eq!(answers, [Answer::Reply(":1\r\n".into())]);
+}
+
+/// The router asks only groups with a known leader for a script.
+fn hear_of_leader(clients: &GroupClients, group: GroupId) {
+    let mut hint = LeaderHint::default();
+    hint.leader = Some((1, PeerId(1)));
+    clients.present_or_departed(group).unwrap().hear(hint);
+    assert!(clients.has_leader(group));
+}
+
+/// The leader of a group that is busy with a long script, and so completes no call.
+#[derive(Default)]
+struct BusyLeader(Mutex<Vec<Completion>>);
+
+impl End for BusyLeader {
+    fn start(&self, _: Method, _: Vec<u8>, done: Completion) {
+        self.0.lock().push(done);
+    }
+}
+
+#[virtual_time::test]
+fn a_script_is_copied_without_waiting_for_a_busy_group() {
+    const THIRD: GroupId = GroupId(3);
+    let single = SingleNode::with_additional_groups(2);
+    let clients = clients_without_replica(&single);
+    clients.context().hear_level(Level::TWO);
+    let busy: Arc<dyn End> = Arc::new(BusyLeader::default());
+    let end_to = Box::new(move |_| Some(Arc::clone(&busy)));
+    let calls = GroupClient::start(THIRD.0, &ClientContext::new(WAIT_TIMEOUT), end_to).unwrap();
+    add_client(&clients, THIRD, Arc::new(calls));
+    hear_of_leader(&clients, FIRST);
+    hear_of_leader(&clients, THIRD);
+
+    let view = clients.view.get();
+    let mut keys = (0..).map(|n: u32| n.to_string());
+    let of_second = keys.find(|key| view.likely_owner(key_slot(key.as_bytes())) == SECOND).unwrap();
+    let test = TestRouter::from_parts(clients, single);
+    test.command(&["EVAL", SCRIPT, "1", OF_FIRST]);
+    let began = Instant::now();
+    let (answers, _) = test.command(&["EVALSHA", HASH, "1", &of_second]);
+
+    assert_eq!(answers, [Answer::Reply(":1\r\n".into())]);
+    assert!(began.elapsed() < WAIT_TIMEOUT / 2, "it took {:?}", began.elapsed());
 }
 
 #[virtual_time::test]

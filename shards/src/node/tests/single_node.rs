@@ -58,9 +58,14 @@ impl SingleNode {
 
     /// A node whose second group has got its half of the slots.
     pub(in crate::node) fn with_two_groups() -> Self {
+        Self::with_additional_groups(1)
+    }
+
+    /// A node that has added `count` groups, and has divided the slots among all its groups.
+    pub(in crate::node) fn with_additional_groups(count: u16) -> Self {
         let single = Self::with_one_group();
         let members = vec![PLACED_BY_CONTROLLER.to_owned()];
-        let add = ShardCommand::Change { settled: 1, change: GroupChange::Add(1), members };
+        let add = ShardCommand::Change { settled: 1, change: GroupChange::Add(count), members };
         let output = single.groups().clients.ask_controller(&add);
         assert!(matches!(output, Ok(ShardOutput::Placement(_))), "{output:?}");
 
