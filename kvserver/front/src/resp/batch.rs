@@ -375,9 +375,11 @@ impl CommandQueue {
     }
 
     /// When `lane` may send a request although the requests in flight have used up the queue's limits. That is never
-    /// the case while it has a request in flight itself.
+    /// the case while it has a request in flight itself, or for a very large command, whose copies need much memory.
     fn overtakes_slow_groups_at(&self, lane: &Lane) -> Option<Instant> {
-        let oldest = lane.waiting.front().filter(|_| lane.in_flight == 0)?.since;
+        let may_overtake =
+            |it: &&Waiting| lane.in_flight == 0 && it.request.bytes <= COUNTED_BYTES_MAX;
+        let oldest = lane.waiting.front().filter(may_overtake)?.since;
         let busy_lanes = self.lanes.values().filter(|it| it.in_flight > 0);
         let newest_request = busy_lanes.filter_map(|it| it.sent_at).max()?;
         Some(oldest.max(newest_request + SLOW_REQUEST_MIN))

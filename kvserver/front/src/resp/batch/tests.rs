@@ -446,3 +446,15 @@ fn each_slow_group_exceeds_the_limits_by_one_request_at_most() {
     }
     assert_eq!(fixture.batches.deadline(), None);
 }
+
+#[virtual_time::test]
+fn a_very_large_request_does_not_exceed_the_limits_to_pass_a_slow_group() {
+    let mut fixture = Fixture::new();
+    fixture.batches.set_result_budget(0);
+    for group in [1, 2] {
+        fixture.push(0, StoreRequest { bytes: COUNTED_BYTES_MAX + 1, ..lone_write(group) });
+    }
+    fixture.submit();
+    assert_eq!(fixture.store.unanswered.lock().len(), 1);
+    assert_eq!(fixture.batches.deadline(), None);
+}

@@ -7,6 +7,9 @@
 //! settlements are not batched with commands, because their Raft group may be down, and that must
 //! not make the commands for other groups fail. The settlements that need feature level 3 are never
 //! batched with others either, because a leader may refuse the whole request for their level.
+//!
+//! No request has settlements for several groups. A slow group would delay such a request, and the other groups would
+//! return their elements meanwhile.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -14,12 +17,12 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::ClientFlags;
 use oarlock_keyspace::{ANSWER_ITEM_BYTES, Op, Receipt, Settlement};
 
-use crate::resp::Destination;
 use crate::resp::batch::Batches;
 use crate::resp::batch::closed_loop::Forecast;
 use crate::resp::pipeline::positions::Positions;
 use crate::resp::pipeline::{COMMANDS_MAX, Sharing, StoreRequest};
 use crate::resp::server_state::RETRY_PAUSE;
+use crate::resp::{Destination, Store};
 
 /// How long a settlement waits for a request that it can join.
 const WAIT_MAX: Duration = Duration::from_millis(20);
@@ -111,12 +114,13 @@ impl Settlements {
             groups.map(|(group, queue)| queue.take_due(now, batches.has_waiting_writes(*group)));
         let new: Vec<_> =
             new.filter(|due| !due.is_empty()).map(|due| (due, Sharing::Writes)).collect();
-        let failed = self.failed.take_due(now, false);
-        let needing_level_three = self.needing_level_three.take_due(now, false);
+        let unbatched: Vec<_> = [&mut self.failed, &mut self.needing_level_three]
+            .into_iter()
+            .flat_map(|queue| split_by_group(queue.take_due(now, false), &*batches.store))
+            .map(|(_, due)| (due, Sharing::None))
+            .collect();
 
-        for (all, sharing) in
-            new.into_iter().chain([(failed, Sharing::None), (needing_level_three, Sharing::None)])
-        {
+        for (all, sharing) in new.into_iter().chain(unbatched) {
             for some in all.chunks(COMMANDS_MAX) {
                 let token = FIRST_TOKEN + self.request_count;
                 self.request_count += 1;
@@ -158,6 +162,14 @@ impl Settlements {
     }
 }
 
+fn split_by_group(all: Vec<Pending>, store: &dyn Store) -> BTreeMap<Destination, Vec<Pending>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for pending in all {
+        groups.entry(store.destination_of(&[pending.to_op()])).or_default().push(pending);
+    }
+    groups
+}
+
 fn request_for(settlements: &[Pending], sharing: Sharing) -> StoreRequest {
     StoreRequest {
         ops: settlements.iter().map(|pending| pending.to_op()).collect(),
@@ -172,10 +184,50 @@ fn request_for(settlements: &[Pending], sharing: Sharing) -> StoreRequest {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use serde::Deserialize as _;
     use serde::de::value::{Error, SeqDeserializer};
 
     use super::*;
+    use crate::resp::Done;
+    use crate::resp::event_queue::EventQueue;
+    use crate::resp::event_queue::poller::Poller;
+    use crate::status::NodeStatus;
+
+    fn receipt_in(slot: u8) -> Receipt {
+        Receipt::deserialize(SeqDeserializer::<_, Error>::new([0, slot, 0, 0].into_iter())).unwrap()
+    }
+
+    /// A store in which slot 0 is in group 1, and every other slot is in group 2.
+    struct TwoGroups;
+
+    impl Store for TwoGroups {
+        fn execute_with(&self, _: Vec<Op>, _: Done) {}
+
+        fn destination_of(&self, ops: &[Op]) -> Destination {
+            let is_first = matches!(ops, [Op::Settle { receipt, .. }] if *receipt == receipt_in(0));
+            Destination::Group(if is_first { 1 } else { 2 })
+        }
+
+        fn status(&self) -> NodeStatus {
+            unreachable!("a batch asks for no status")
+        }
+    }
+
+    #[test]
+    fn the_lease_extensions_of_different_groups_do_not_share_a_request() {
+        let events = Arc::new(EventQueue::new(Poller::new().unwrap()));
+        let mut batches = Batches::new(Arc::new(TwoGroups), events);
+        let now = Instant::now();
+        let mut settlements = Settlements::default();
+        settlements.add([1, 0, 2].map(receipt_in).into_iter(), Settlement::Prolong, now);
+        settlements.send(&mut batches, now + WAIT_MAX);
+
+        let mut sizes: Vec<_> = settlements.in_flight.values().map(Vec::len).collect();
+        sizes.sort_unstable();
+        assert_eq!(sizes, [1, 2]);
+    }
 
     fn waiting_in(queue: &Queue) -> Vec<Settlement> {
         queue.waiting.iter().map(|pending| pending.settlement).collect()
@@ -183,8 +235,7 @@ mod tests {
 
     #[test]
     fn a_retried_ack_does_not_share_a_request_with_a_lease_extension() {
-        let fields = SeqDeserializer::<_, Error>::new([0_u8; 4].into_iter());
-        let receipt = Receipt::deserialize(fields).unwrap();
+        let receipt = receipt_in(0);
         let now = Instant::now();
         let mut settlements = Settlements::default();
         for settlement in [Settlement::Confirm, Settlement::Prolong] {
