@@ -53,11 +53,11 @@ pub(crate) enum Workload {
 impl Wire for Workload {}
 
 impl Workload {
-    /// The report for a sender whose requests this node may be delaying deliberately (`is_throttled`). `Usual` then
+    /// The report for a sender whose requests this node may be delaying deliberately (`is_delayed`). `Usual` then
     /// becomes `Working`, so that those requests do not time out. `NoService` is kept, so that they still time out
     /// during an outage.
-    pub(super) fn for_sender(self, is_throttled: bool) -> Self {
-        if is_throttled && self == Self::Usual { Self::Working } else { self }
+    pub(super) fn for_sender(self, is_delayed: bool) -> Self {
+        if is_delayed && self == Self::Usual { Self::Working } else { self }
     }
 }
 

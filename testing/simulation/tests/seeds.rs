@@ -263,6 +263,11 @@ fn the_runs_that_have_found_bugs_pass() {
             "caches,full-store,jobs,lock-renewal,long-scripts,new-channels,permissions,registers,restores,streams,\
              transactions,users,gateways,groups,limited-replicas,more-nodes,small-memory",
         ),
+        (
+            916_557_539,
+            "ballast,long-scripts,transactions,users,gateways,groups,limited-replicas,member-list,more-nodes,\
+             slow-client-links",
+        ),
     ];
     for (seed, features) in runs {
         run_passing_seeds(seed..seed + 1, with_features(features));

@@ -93,3 +93,16 @@ fn the_deadline_clock_of_a_throttled_gateway_stops_only_while_the_leader_can_ser
         assert_eq!(reply.recv().unwrap(), codec::encode(&expected).ok());
     }
 }
+
+/// A node holds a gateway's change of settings until all groups have it, so a slow command in any group delays the reply.
+#[virtual_time::test]
+fn a_node_tells_a_gateway_that_it_waits_for_a_slow_command_of_another_group() {
+    for (cannot_serve, expected) in [(false, Workload::Working), (true, Workload::NoService)] {
+        let (client, leader) = start(false);
+        leader.cannot_serve.store(cannot_serve, Ordering::SeqCst);
+        client.context.long_work.note_working_leader();
+        let (sender, reply) = channel();
+        client.tell_workload(false, false, ReplySlot::new(move |it| _ = sender.send(it)));
+        assert_eq!(reply.recv().unwrap(), codec::encode(&expected).ok());
+    }
+}

@@ -139,12 +139,14 @@ impl GroupClient {
     /// transfers a large request or reply to or from the leader, because the gateway cannot observe that connection.
     ///
     /// `is_throttled` means that this node is deliberately delaying some of the gateway's requests (see
-    /// `Workload::for_sender`).
+    /// `Workload::for_sender`). The node also delays a request while it waits for a slow command of another group,
+    /// because it replies to a change of settings only when all groups have that change. The leader of this group may
+    /// know nothing of that command.
     pub fn tell_workload(&self, is_paused: bool, is_throttled: bool, reply: ReplySlot) {
+        let is_delayed = is_throttled || self.context.is_working_long();
         let reply = ReplySlot::new(move |bytes: Option<Vec<u8>>| {
             let workload = bytes.as_deref().and_then(decode::<Workload>);
-            reply
-                .complete(workload.and_then(|it| codec::encode(&it.for_sender(is_throttled)).ok()));
+            reply.complete(workload.and_then(|it| codec::encode(&it.for_sender(is_delayed)).ok()));
         });
         match self.leader_cache.route().1 {
             _ if is_paused => reply.complete(codec::encode(&Workload::Working).ok()),
