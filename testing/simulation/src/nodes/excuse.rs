@@ -25,6 +25,9 @@ pub(super) enum Excuse {
     RemovedGroup,
     /// A gateway with restricted permissions does not hedge a change of settings while its link is congested.
     RestrictedGateway,
+    /// Several links of one node are cut, so it may reach no other replica of a group. This excuses only a delay of
+    /// its subscribers' messages.
+    UnreachableGroup,
 }
 
 impl Excuse {
@@ -43,6 +46,7 @@ impl Excuse {
             }
             Self::RemovedGroup => "A removed group keeps its last messages for 5 s",
             Self::RestrictedGateway => "if a node or a link fails. It may also fail with",
+            Self::UnreachableGroup => "if the node reaches none of the group's other replicas",
         }
     }
 }
@@ -65,6 +69,7 @@ mod tests {
             FullDisks,
             RemovedGroup,
             RestrictedGateway,
+            UnreachableGroup,
         ];
         for excuse in all {
             assert!(page.contains(excuse.quote()), "{excuse:?}");

@@ -226,6 +226,21 @@ impl World {
             .or_else(|| self.long_command(time))
     }
 
+    /// Returns `Excuse::UnreachableGroup` if `node` may have been cut off from the other two replicas of a group during
+    /// `time`.
+    pub(super) fn unreachable_group(&self, node: Host, time: Range<Duration>) -> Option<Excuse> {
+        let cut_peer = |fault| match fault {
+            Fault::CutLink(a, b) | Fault::CutLinkOneWay(a, b) | Fault::CutLinkUnderMove(a, b) => {
+                [(a, b), (b, a)].into_iter().find_map(|(end, peer)| (end == node).then_some(peer))
+            }
+            _ => None,
+        };
+        let peers: Vec<_> = self.faults_during(time).into_iter().filter_map(cut_peer).collect();
+        let has_lost_two = peers.iter().any(|peer| *peer != peers[0]);
+        (has_lost_two && self.plan.has(Feature::LimitedReplicas))
+            .then_some(Excuse::UnreachableGroup)
+    }
+
     /// Returns `Excuse::LongCommand` if a script that runs for seconds may have delayed a node during `time`. Scripts
     /// take that long only on the slow CPU that [`Feature::LongScripts`] gives the nodes.
     pub(super) fn long_command(&self, time: Range<Duration>) -> Option<Excuse> {

@@ -185,7 +185,9 @@ impl Messages {
             let due = now.saturating_sub(DELAY_MAX);
             let may_wait = is_gateway(node) && !must_hide(self.world, node, due..now);
             if !self.world.is_delayed(node, since..now) && !may_wait {
-                self.check_gaps(self.world.slowdown(due..now), &subscriber, due);
+                let excuse = self.world.slowdown(due..now);
+                let excuse = excuse.or_else(|| self.world.unreachable_group(node, due..now));
+                self.check_gaps(excuse, &subscriber, due);
             }
             if let Some(at) = pinged_at.filter(|&at| now > at + PONG_MAX) {
                 let has_vanished =
