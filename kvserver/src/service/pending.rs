@@ -76,13 +76,12 @@
 //! either.
 //!
 //! The exception is a change of settings or users. The node that receives it must pass it on to all other groups, and
-//! may be cut off from one of them. So it is hedged after 500 ms even if the probes are answered, and a short one even
-//! during a transfer. If the gateway's user has restricted permissions, that node replaces the change's request id, so
-//! every hedge would execute the change again. In that case the change is hedged only if the node is known to be cut
+//! may be cut off from one of them. So it is hedged after 500 ms whatever the replies to the probes say, and a short one
+//! even during a transfer. If the gateway's user has restricted permissions, that node replaces the change's request id,
+//! so every hedge would execute the change again. In that case the change is hedged only if the node is known to be cut
 //! off, and never during a transfer.
 //!
-//! Nothing is hedged while the leader reports that it is working. With a time-out below 2 s, the probe interval and
-//! these delays shrink in proportion.
+//! With a time-out below 2 s, the probe interval and these delays shrink in proportion.
 //!
 //! # Threads
 //!
@@ -275,9 +274,6 @@ impl PendingRequests {
         let is_awaited = || requests.values().any(|it| it.awaited_leader() == leader);
         if is_transferring && workload != Some(Workload::NoService) && is_awaited() {
             clock.stop_for(hedge_delay, now);
-        }
-        if detours == 0 || workload == Some(Workload::Working) {
-            return Vec::new();
         }
 
         let hedge = |(&id, request): (&PendingId, &mut PendingRequest)| {

@@ -268,6 +268,12 @@ fn the_runs_that_have_found_bugs_pass() {
             "ballast,long-scripts,transactions,users,gateways,groups,limited-replicas,member-list,more-nodes,\
              slow-client-links",
         ),
+        (
+            423_058_168,
+            "ballast,caches,large-reads,list-moves,locks,long-replies,restores,transactions,users,bucket-outage,cut-link,\
+             cut-link-under-removal,empty-directory,isolation,removed-guest,slow-disk,stop,bucket,gateways,groups,\
+             many-gateways,member-list,small-socket-buffers",
+        ),
     ];
     for (seed, features) in runs {
         run_passing_seeds(seed..seed + 1, with_features(features));

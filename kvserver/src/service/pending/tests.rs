@@ -210,6 +210,19 @@ fn a_request_is_hedged_only_if_the_leader_answers_no_probe_and_no_bytes_move() {
     assert_eq!([(); 3].map(|()| hedges_in_a_while(&requests, PATH)), [vec![0], vec![1], vec![]]);
 }
 
+/// The slow command may have nothing to do with the change, which waits because the node is cut off from a group.
+#[virtual_time::test]
+fn a_change_of_settings_is_hedged_even_if_the_node_reports_a_slow_command() {
+    let Write { mut request, ids, .. } = Write::new();
+    request.involves_other_groups = true;
+    let requests = PendingRequests::new(LATE_AFTER);
+    requests.begin_attempt(requests.add(request).unwrap(), PATH.leader, &ids);
+
+    std::thread::sleep(requests.probe_interval * HEDGE_ANYWAY_AFTER_PROBES);
+    requests.on_workload(PATH.leader, Workload::Working);
+    assert_eq!(requests.begin_probe(PATH).len(), 1);
+}
+
 #[virtual_time::test]
 fn a_short_deduplicated_change_of_settings_is_hedged_even_during_a_transfer() {
     for (len, is_deduplicated, hedges) in [(100, true, 1), (100, false, 0), (1 << 20, true, 0)] {
