@@ -82,9 +82,17 @@ fn a_member_that_is_too_small_for_a_chosen_limit_is_refused() {
 }
 
 /// Runs a script whose time grows with `rounds`, and returns that time.
-fn work(redis: &mut Connection, rounds: u32) -> Duration {
+///
+/// The script's budget of steps grows with the list that it reads. A fast machine needs more rounds to take long, so the
+/// list is first extended until it pays for them.
+fn work(redis: &mut Connection, rounds: usize) -> Duration {
+    const ROUNDS_PER_ELEMENT: usize = 8;
     const SCRIPT: &str = "redis.call('lrange', 'backlog', 0, -1)
                           for n = 1, ARGV[1] do redis.call('exists', 'key') end";
+    while redis.llen::<_, usize>("backlog").unwrap() * ROUNDS_PER_ELEMENT < rounds {
+        let () = redis.rpush("backlog", vec!["x"; 1_000_000]).unwrap();
+    }
+
     let began = Instant::now();
     redis::cmd("EVAL").arg(SCRIPT).arg(0).arg(rounds).exec(redis).unwrap();
     began.elapsed()
@@ -98,7 +106,6 @@ fn others_wait_for_a_long_command_and_their_locks_hold() {
     let nodes = nodes_of_2_gib();
     let mut redis = nodes.redis(nodes.leader() % 3 + 1);
     redis.set_read_timeout(None).unwrap();
-    let () = redis.rpush("backlog", vec!["x"; 1_000_000]).unwrap();
 
     let mut holders = [1, 2, 3].map(|id| (id, nodes.redis(id)));
     for (id, holder) in &mut holders {
