@@ -149,9 +149,11 @@ fn part_of(entry: &Payload, at: u32, len: u32) -> &[u8] {
 pub(crate) fn warm(bytes: &[u8]) {
     const LINE_BYTES: usize = 64;
     const LINES: usize = 16;
-    std::hint::black_box(
-        bytes.iter().step_by(LINE_BYTES).take(LINES).fold(0, |all, byte| all | byte),
-    );
+    let bytes = &bytes[..bytes.len().min(LINES * LINE_BYTES)];
+
+    // `bytes` rarely starts at the beginning of a line, so the last byte usually lies in a line that the steps miss.
+    let last = bytes.last().copied().unwrap_or_default();
+    std::hint::black_box(bytes.iter().step_by(LINE_BYTES).fold(last, |all, byte| all | byte));
 }
 
 impl Default for Bytes {

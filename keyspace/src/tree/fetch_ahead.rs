@@ -25,13 +25,18 @@ pub(super) fn fetch<'a>(
     memtables: impl Iterator<Item = &'a Space>,
     sections: impl Iterator<Item = &'a Section>,
 ) {
-    let mut writes = Ahead::new();
+    let mut entries = Ahead::new();
     for memtable in memtables {
         positions
-            .retain(|position| memtable.write_at(*position).map(|it| writes.push(it)).is_none());
+            .retain(|position| memtable.entry_at(*position).map(|it| entries.push(it)).is_none());
     }
-    let mut records: Ahead<&[u8]> =
-        writes.into_iter().flatten().map(|value| &*value.bytes).collect();
+
+    // A memtable entry spans two cache lines, so its key and its value are both read.
+    let mut records: Ahead<&[u8]> = Ahead::new();
+    for (key, write) in entries {
+        warm(key.bytes());
+        records.extend(write.as_ref().map(|value| &*value.bytes));
+    }
 
     for section in sections {
         if positions.is_empty() {

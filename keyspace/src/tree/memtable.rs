@@ -121,10 +121,10 @@ impl Space {
         self.writes.get(key).map(record)
     }
 
-    /// The last write to one of the keys at `position`.
+    /// One of the keys at `position`, and the last write to it.
     #[inline]
-    pub(super) fn write_at(&self, position: u64) -> Option<&Write> {
-        self.writes.listed_at(position).map(|(_, write)| write)
+    pub(super) fn entry_at(&self, position: u64) -> Option<(&Key, &Write)> {
+        self.writes.listed_at(position)
     }
 
     /// Stores a write, and returns the write that it replaces.
