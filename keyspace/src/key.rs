@@ -362,8 +362,20 @@ pub(crate) fn deadline_of(position: u64) -> u64 {
 
 /// The hash slot of a key, as in Redis Cluster. If the key has a hash tag (`{tag}`), only the tag is hashed.
 pub fn key_slot(key: &[u8]) -> u16 {
-    static CRC: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
-    CRC.checksum(hash_tag(key).unwrap_or(key)) % SLOTS
+    const BLOCK_BYTES: usize = 16;
+    static CRC: Crc<u16, Table<BLOCK_BYTES>> = Crc::<u16, Table<BLOCK_BYTES>>::new(&CRC_16_XMODEM);
+
+    // A whole block is processed in parallel, but a remainder one byte after another, which is several times slower.
+    // Leading zeros do not change this checksum, so the first bytes are padded to a whole block.
+    let hashed = hash_tag(key).unwrap_or(key);
+    let (head, blocks) = hashed.split_at(hashed.len() % BLOCK_BYTES);
+    let mut first_block = [0; BLOCK_BYTES];
+    first_block[BLOCK_BYTES - head.len()..].copy_from_slice(head);
+
+    let mut digest = CRC.digest();
+    digest.update(&first_block);
+    digest.update(blocks);
+    digest.finalize() % SLOTS
 }
 
 /// The bytes between the first `{` and the next `}`, unless there are none.

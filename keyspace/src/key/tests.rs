@@ -17,5 +17,16 @@ fn key_slots_are_those_of_redis_clusters() {
     assert_ne!(key_slot(b"{}foo"), key_slot(b"foo"));
 }
 
+#[test]
+fn keys_of_every_length_have_the_slot_of_their_unpadded_checksum() {
+    let crc = Crc::<u16>::new(&CRC_16_XMODEM);
+    let bytes: Vec<u8> = (0..50).collect();
+    for len in 0..bytes.len() {
+        for key in [&bytes[..len], &bytes[len..]] {
+            assert_eq!(key_slot(key), crc.checksum(key) % SLOTS, "{key:?}");
+        }
+    }
+}
+
 /// Two keys whose positions collide, in ascending order.
 pub(crate) const TWINS: [&str; 2] = ["{t}299380", "{t}3368401"];
