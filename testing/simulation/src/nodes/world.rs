@@ -227,7 +227,7 @@ impl World {
     }
 
     /// Returns `Excuse::UnreachableGroup` if `node` may have been cut off from the other two replicas of a group during
-    /// `time`.
+    /// `time`. That requires its links to two different nodes to be cut at once.
     pub(super) fn unreachable_group(&self, node: Host, time: Range<Duration>) -> Option<Excuse> {
         let cut_peer = |fault| match fault {
             Fault::CutLink(a, b) | Fault::CutLinkOneWay(a, b) | Fault::CutLinkUnderMove(a, b) => {
@@ -235,8 +235,12 @@ impl World {
             }
             _ => None,
         };
-        let peers: Vec<_> = self.faults_during(time).into_iter().filter_map(cut_peer).collect();
-        let has_lost_two = peers.iter().any(|peer| *peer != peers[0]);
+        let episodes = self.episodes.lock();
+        let recent = episodes.iter().filter(|it| overlap(&it.time, &time));
+        let cuts: Vec<_> = recent.filter_map(|it| Some((cut_peer(it.fault)?, &it.time))).collect();
+        let has_lost_two = cuts.iter().any(|(peer, cut_time)| {
+            cuts.iter().any(|(other, other_time)| other != peer && overlap(cut_time, other_time))
+        });
         (has_lost_two && self.plan.has(Feature::LimitedReplicas))
             .then_some(Excuse::UnreachableGroup)
     }
