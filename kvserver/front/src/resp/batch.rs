@@ -38,7 +38,8 @@
 //! The limits in the last two rows apply to all lanes together, so a slow group can use them up. A lane with no request
 //! in flight therefore sends one anyway, once every request in flight is at least 200 ms old. Without this rule, a long
 //! script in one group would delay the renewal of a lock in another group, which does not pause key expiry for it.
-//! Groups that reply promptly exceed the limits by one request in total, and each slow group by one more.
+//! Groups that reply promptly exceed the limits by one request in total, and each slow group by one more. A command
+//! that is larger than 16 MiB never passes a slow group in this way.
 //!
 //! While more than 64 MiB are queued, a new command gets `TRYAGAIN` instead of waiting. A command
 //! stays in its batch if its client disconnects. The time in the queue counts towards the 2 s after

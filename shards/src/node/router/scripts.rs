@@ -71,8 +71,7 @@ pub(super) struct Supply {
 impl Supply {
     /// Starts the search for the script. It first asks the group that needs the script, which may already have it.
     pub(super) fn begin(self) {
-        let (group, command) = (self.group, self.query());
-        Arc::clone(&self.clients).call(group, &command, move |result| match result {
+        Arc::clone(&self.clients).call(self.group, &self.query(), move |result| match result {
             Ok(ShardOutput::Script(Some(_))) => self.finish(true),
             Ok(_) => self.ask_other_groups(),
             Err(_) => self.finish(false),
@@ -82,7 +81,8 @@ impl Supply {
     /// Asks all other groups that have a leader at once, and continues with the first one that has the script. If they
     /// were asked in turn, a group that is busy with a slow command would delay the search.
     fn ask_other_groups(self) {
-        let (clients, command) = (Arc::clone(&self.clients), self.query());
+        let clients = Arc::clone(&self.clients);
+        let command = self.query();
         let mut sources = clients.view.get().open_groups();
         sources.retain(|it| *it != self.group && clients.has_leader(*it));
 
