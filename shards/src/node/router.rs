@@ -134,8 +134,8 @@ impl Router {
 
     /// The group that is expected to execute `ops`, or `SeveralGroups` if no single group is.
     ///
-    /// An `EVALSHA` also needs several groups if its script may have to be copied. Its whole request waits for that
-    /// copy, and so must not contain the commands of clients that need only one group.
+    /// The result is `GroupAfterSearch` if a script may have to be copied to that group. The whole request waits for
+    /// that copy, and so must not contain the commands of other clients.
     pub(super) fn destination_of(&self, ops: &[Op]) -> Destination {
         if !self.clients.view.is_sharded() {
             return Destination::OnlyGroup;
@@ -144,11 +144,13 @@ impl Router {
         let mut owners = ops.iter().map(|op| Some(view.likely_owner(slot_of(scope_of(op).ok()?)?)));
         let only_owner =
             owners.next().flatten().filter(|first| owners.all(|it| it == Some(*first)));
-        let has_scripts = |group: &GroupId| {
-            ops.iter().filter_map(scripts::called_by).all(|it| self.scripts.contains(*group, it))
-        };
-        let only_group = only_owner.filter(has_scripts);
-        only_group.map_or(Destination::SeveralGroups, |group| Destination::Group(group.0))
+        let Some(group) = only_owner else { return Destination::SeveralGroups };
+
+        if ops.iter().filter_map(scripts::called_by).all(|it| self.scripts.contains(group, it)) {
+            Destination::Group(group.0)
+        } else {
+            Destination::GroupAfterSearch(group.0)
+        }
     }
 
     /// Executes `ops` at their groups, and passes the answers to their `origin`. Each transaction is

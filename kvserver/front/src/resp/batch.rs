@@ -17,7 +17,9 @@
 //!
 //! Within a queue, each destination has a *lane*, and only commands in the same lane may share a
 //! request. There is a lane for each Raft group, and one more for pipelines that need several
-//! groups.
+//! groups. Each group has a second lane for calls of scripts that it is not known to have. Such a
+//! call shares its request with no other client, because the search for the script may have to wait
+//! for a busy group.
 //!
 //! # Waits
 //!
@@ -183,7 +185,11 @@ impl Batches {
         let group = match self.store.destination_of(&request.ops) {
             // A request that waits for the slow-command slot uses another lane, so that it does not
             // hold up the group's other commands.
-            Destination::Group(_) if request.sharing == Sharing::Turn => Destination::SeveralGroups,
+            Destination::Group(_) | Destination::GroupAfterSearch(_)
+                if request.sharing == Sharing::Turn =>
+            {
+                Destination::SeveralGroups
+            }
             group => group,
         };
         let lane = queue.lanes.entry(group).or_default();
@@ -392,6 +398,8 @@ impl CommandQueue {
         let lane = self.lanes.get_mut(&group)?;
         let oldest = lane.waiting.front()?;
         let sharing = oldest.request.sharing;
+        let is_shareable = matches!(sharing, Sharing::Reads | Sharing::Writes)
+            && !matches!(group, Destination::GroupAfterSearch(_));
         let since = oldest.since;
         let is_refused = self.budget.is_full() && lane.timeout_ahead().is_some();
         stages::asked(since);
@@ -421,8 +429,7 @@ impl CommandQueue {
             let answers_fit = sharing == Sharing::Reads || answers_fit(answers_with_it, store);
             let commands_fit =
                 ops.len() + request.ops.len() <= COMMANDS_MAX && bytes_with_it <= BYTES_MAX;
-            let may_share =
-                matches!(sharing, Sharing::Reads | Sharing::Writes) && request.sharing == sharing;
+            let may_share = is_shareable && request.sharing == sharing;
             let may_join = parts.is_empty() || (may_share && commands_fit && answers_fit);
             if !may_join {
                 break;

@@ -372,4 +372,6 @@ pub enum Destination {
     Group(u64),
     /// More than one group, or none.
     SeveralGroups,
+    /// The group with this number, after a script has been looked for there and perhaps in the other groups.
+    GroupAfterSearch(u64),
 }

@@ -216,7 +216,8 @@ fn a_script_that_may_have_to_be_copied_is_not_batched_with_its_groups_other_comm
     let test = TestRouter::new();
     let call = ["EVALSHA", HASH, "1", OF_SECOND];
     test.command(&["EVAL", SCRIPT, "1", OF_FIRST]);
-    assert_eq!(test.router.destination_of(&[command(&call)]), Destination::SeveralGroups);
+    let destination = test.router.destination_of(&[command(&call)]);
+    assert_eq!(destination, Destination::GroupAfterSearch(SECOND.0));
 
     test.command(&call);
     assert_eq!(test.router.destination_of(&[command(&call)]), Destination::Group(SECOND.0));

@@ -24,12 +24,12 @@ impl Store for HeldStore {
         self.unanswered.lock().push((ops.len(), done));
     }
 
-    /// A deletion goes to the group whose number is its count of keys.
+    /// A deletion goes to the group whose number is its count of keys. `GETDEL` stands for the call of an unknown script.
     fn destination_of(&self, ops: &[Op]) -> Destination {
-        if let [Op::Del { keys }, ..] = ops {
-            Destination::Group(keys.len() as u64)
-        } else {
-            Destination::OnlyGroup
+        match ops {
+            [Op::Del { keys }, ..] => Destination::Group(keys.len() as u64),
+            [Op::GetDel { .. }, ..] => Destination::GroupAfterSearch(2),
+            _ => Destination::OnlyGroup,
         }
     }
 
@@ -457,4 +457,27 @@ fn a_very_large_request_does_not_exceed_the_limits_to_pass_a_slow_group() {
     fixture.submit();
     assert_eq!(fixture.store.unanswered.lock().len(), 1);
     assert_eq!(fixture.batches.deadline(), None);
+}
+
+fn call_of_unknown_script() -> StoreRequest {
+    request(Op::GetDel { key: "k".into() }, 1, Sharing::Writes)
+}
+
+#[virtual_time::test]
+fn the_calls_of_unknown_scripts_share_no_request() {
+    let mut fixture = Fixture { forecast: UNEXPECTED, ..Fixture::new() };
+    fixture.push(1, call_of_unknown_script());
+    fixture.push(2, call_of_unknown_script());
+    fixture.submit();
+    assert_eq!(fixture.store.requests(), [1, 1]);
+}
+
+#[virtual_time::test]
+fn the_call_of_an_unknown_script_passes_a_slow_command_in_another_group() {
+    let mut fixture = Fixture { forecast: UNEXPECTED, ..Fixture::new() };
+    fixture.batches.set_result_budget(0);
+    fixture.push(1, StoreRequest { sharing: Sharing::Turn, ..call_of_unknown_script() });
+    fixture.submit();
+    fixture.push(2, call_of_unknown_script());
+    assert_eq!(fixture.batches.deadline(), Some(fixture.now + SLOW_REQUEST_MIN));
 }
