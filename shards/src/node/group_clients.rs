@@ -302,7 +302,7 @@ impl GroupClients {
         match self.client(group) {
             Some(client) if changes_settings(command) => {
                 let is_deduplicated = !self.is_restricted.load(Ordering::Relaxed);
-                client.submit_for_all_groups(request, is_deduplicated, done);
+                client.submit_for_all_groups(request, is_deduplicated, is_unknown_result, done);
             }
             Some(client) => client.submit(request, done),
             None => done(Err(ExecuteError::Stopped)),
@@ -318,6 +318,14 @@ impl GroupClients {
         self.call(FIRST, command, |result| promise.keep(result));
         awaited.wait().unwrap_or(Err(ExecuteError::Stopped))
     }
+}
+
+/// Whether a change of settings has ended in `UNKNOWNRESULT`, as it does if it was not passed on to all groups.
+fn is_unknown_result(outcome: &RequestOutcome) -> bool {
+    matches!(
+        decode_output(outcome.clone()),
+        Ok(ShardOutput::Broadcast { answer: Answer::Reply(reply), .. }) if reply.starts_with(b"-UNKNOWNRESULT ")
+    )
 }
 
 fn changes_settings(command: &ShardCommand) -> bool {

@@ -195,16 +195,21 @@ impl GroupClient {
     /// If `is_deduplicated` is false, each node that receives the request executes it again. The request is then sent
     /// through other nodes only if the [hint](LeaderHint::is_cut_off) shows that the leader's node really is cut off
     /// from a group.
+    ///
+    /// `is_failure` recognises the outcome from a node that has not reached all groups. Such an outcome from one of the
+    /// other nodes is ignored while the leader's node may still succeed.
     #[doc(hidden)]
     pub fn submit_for_all_groups(
         &self,
         request: ServiceRequest,
         is_deduplicated: bool,
+        is_failure: fn(&RequestOutcome) -> bool,
         done: impl FnOnce(Result<RequestOutcome, ExecuteError>) + Send + 'static,
     ) {
         let mut request = PendingRequest::new(request, Box::new(done));
         request.involves_other_groups = true;
         request.is_deduplicated = is_deduplicated;
+        request.is_failure = is_failure;
         self.requester.attempts.add(request);
     }
 

@@ -135,6 +135,8 @@ pub(in crate::service) struct PendingRequest {
     pub(in crate::service) is_read_only: bool,
     /// See [`GroupClient::submit_for_all_groups`](crate::service::group::GroupClient::submit_for_all_groups).
     pub(in crate::service) involves_other_groups: bool,
+    /// Whether an outcome says that its node could not reach all of those groups.
+    pub(in crate::service) is_failure: fn(&RequestOutcome) -> bool,
     /// Whether the session table detects repeated attempts of this request. It is false for a gateway's request whose
     /// id the receiving node replaces, so that every attempt may be executed.
     pub(in crate::service) is_deduplicated: bool,
@@ -155,6 +157,7 @@ impl PendingRequest {
             added_at: Instant::now(),
             deadline: Duration::ZERO,
             involves_other_groups: false,
+            is_failure: |_| false,
             is_deduplicated: true,
             applied_before: 0,
             request_id: None,
@@ -327,6 +330,11 @@ impl PendingRequest {
                 self.deferred()
             }
             RequestOutcome::Paused(_) => return AfterReply::Retry(RETRY_PAUSE),
+            // A hedge has failed, but the attempt at the leader's node is still in flight, and may succeed.
+            outcome if self.history.awaited.is_some() && (self.is_failure)(&outcome) => {
+                self.history.may_be_executed = true;
+                return AfterReply::Wait;
+            }
             outcome => outcome,
         };
         AfterReply::End(Ok(outcome))

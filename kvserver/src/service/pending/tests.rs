@@ -224,6 +224,18 @@ fn a_change_of_settings_is_hedged_even_if_the_node_reports_a_slow_command() {
 }
 
 #[virtual_time::test]
+fn a_failed_hedge_does_not_end_a_change_of_settings() {
+    let failure = || Some(KvReply::Answers(vec![Answer::Nil].into()));
+    let mut write = Write::new();
+    write.request.is_failure = |_| true;
+    let (_, original) = write.send();
+    let (_, _, hedge) = write.request.begin_hedge(Duration::ZERO, 2, Instant::now()).unwrap();
+
+    assert_eq!(write.request.on_reply(hedge, failure()), AfterReply::Wait);
+    assert!(matches!(write.request.on_reply(original, failure()), AfterReply::End(Ok(_))));
+}
+
+#[virtual_time::test]
 fn a_short_deduplicated_change_of_settings_is_hedged_even_during_a_transfer() {
     for (len, is_deduplicated, hedges) in [(100, true, 1), (100, false, 0), (1 << 20, true, 0)] {
         let command = vec![7; len].into();
