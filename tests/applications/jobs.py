@@ -64,8 +64,8 @@ def name_a_follower(cluster):
 class Run:
     """The producers and workers of one library, and what they have done so far."""
 
-    def __init__(self, cluster, commands, job_count, url=None, payload_bytes=0):
-        self.cluster, self.job_count = cluster, job_count
+    def __init__(self, cluster, commands, job_count, url=None, payload_bytes=0, pause_seconds=0):
+        self.cluster, self.job_count, self.pause_seconds = cluster, job_count, pause_seconds
         self.backlog_max = min(BACKLOG_MAX, job_count // 4)
         self.produce, self.work, worker_count = commands
         self.began = time.monotonic()
@@ -113,6 +113,7 @@ class Run:
                 return
             if reply == "ok":
                 self.acknowledged.add(number)
+                time.sleep(self.pause_seconds)
             else:
                 self.errors.append(reply)
                 time.sleep(0.01)

@@ -16,7 +16,8 @@ const stalls = url ? {} : { maxStalledCount: 10 };
 
 if (process.argv[2] === 'work') {
   const note = async (job) => appendFileSync(process.env.DONE_FILE, `${job.data.number}\n`);
-  new Worker('notes', note, { connection, concurrency: 50, ...stalls }).on('error', console.error);
+  const retention = process.env.REMOVES_COMPLETED_JOBS ? { removeOnComplete: { count: 1000 } } : {};
+  new Worker('notes', note, { connection, concurrency: 50, ...stalls, ...retention }).on('error', console.error);
 } else {
   const queue = new Queue('notes', { connection }).on('error', console.error);
   const payload = 'x'.repeat(process.env.PAYLOAD_BYTES ?? 0);

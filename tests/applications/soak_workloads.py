@@ -1,0 +1,209 @@
+"""The applications of the soak test. Each checks its own results while it runs, and keeps a bounded amount of data."""
+
+import functools
+import hashlib
+import itertools
+import random
+import sys
+import threading
+import time
+import traceback
+from collections import Counter, deque
+from collections.abc import Callable
+from types import SimpleNamespace
+
+import gateway
+import jobs
+import redis
+from redis.cache import CacheConfig
+from soak_deployment import Deployment, wait_until
+
+LOCK_SECONDS = 15
+# Client-side caches are invalidated asynchronously, and a fault can delay that for as long as it lasts.
+STALE_SECONDS_MAX = 15
+SESSION_BYTES = 1024
+SESSIONS_PER_STEP = 10
+
+
+class Workload:
+    """Threads that repeat a step until the test ends. A Redis error is only counted, because faults cause some."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.completed = 0
+        self.errors: Counter[str] = Counter()
+        self.violations: list[str] = []
+        self.stopping = threading.Event()
+        self.threads: list[threading.Thread] = []
+
+    def repeat(self, step: Callable[[], None], pause_seconds: float) -> None:
+        def loop() -> None:
+            while not self.stopping.wait(pause_seconds):
+                try:
+                    step()
+                except redis.RedisError as error:
+                    self.errors[type(error).__name__] += 1
+                    time.sleep(0.1)
+                except Exception:  # noqa: BLE001 - A thread that ended silently would stop checking.
+                    self.violations.append(traceback.format_exc())
+
+        self.threads.append(threading.Thread(target=loop, daemon=True))
+        self.threads[-1].start()
+
+    def expect(self, condition: bool, violation: str) -> None:
+        if not condition:
+            self.violations.append(violation)
+
+    def has_passed(self, completed: int) -> bool:
+        return self.completed > completed
+
+    def finish(self) -> None:
+        self.stopping.set()
+        for thread in self.threads:
+            thread.join()
+
+    def summary(self) -> str:
+        return f"{self.completed} checked; errors: {dict(self.errors) or 'none'}"
+
+
+class Queue(Workload):
+    """Every job that a library has acknowledged must run."""
+
+    def __init__(self, deployment: Deployment, library: str, gateway_name: str, work: str) -> None:
+        super().__init__(f"{library} at {gateway_name}")
+        site = SimpleNamespace(folder=deployment.folder / library, sentinels=deployment.addresses)
+        site.folder.mkdir()
+        commands = gateway.commands(library, work)
+        self.run = jobs.Run(site, commands, sys.maxsize, deployment.url(gateway_name), payload_bytes=512, pause_seconds=0.2)
+        self.repeat(self.count_jobs, 0)
+
+    def count_jobs(self) -> None:
+        self.run.wait_until(lambda: len(self.run.runs) > self.completed or self.stopping.is_set())
+        self.completed = len(self.run.runs)
+
+    def finish(self) -> None:
+        super().finish()
+        self.run.job_count = 0
+        self.expect(self.run.wait_until(self.run.is_complete), "acknowledged jobs have not run")
+        self.run.stop()
+
+    def summary(self) -> str:
+        return str(self.run.report("with faults"))
+
+
+class Locks(Workload):
+    """Clients increment a counter with `GET` and `SET` under a lock. A second holder or a lost write loses a count."""
+
+    KEY = "counter"
+
+    def __init__(self, deployment: Deployment, servers: list[str]) -> None:
+        super().__init__("locks")
+        self.sent = 0
+        self.last_written = 0
+        for server in servers:
+            self.repeat(functools.partial(self.increment, deployment.connect(server)), 0.05)
+
+    def increment(self, client: redis.Redis) -> None:
+        lock = client.lock("lock", timeout=LOCK_SECONDS, blocking_timeout=1)
+        if not lock.acquire():
+            return
+
+        # After an error the lock is left to expire, because the failed write may still take effect for a few seconds.
+        count = int(client.get(self.KEY) or 0)
+        self.expect(self.last_written <= count <= self.sent, f"the counter is {count}, but {self.last_written} was written")
+        self.sent += 1
+        client.set(self.KEY, count + 1)
+        self.expect(self.last_written <= count, f"two holders have written {count + 1}")
+        self.last_written = count + 1
+        self.completed += 1
+        lock.release()
+
+
+class Cache(Workload):
+    """Stores sessions under ever new keys that expire, and reads them through a client-side cache."""
+
+    def __init__(self, deployment: Deployment, server: str, ttl_seconds: int) -> None:
+        super().__init__(f"cache at {server}")
+        self.ttl_seconds = ttl_seconds
+        self.newest_key = f"{server}:newest"
+        self.session_key = f"{server}:session:{{}}".format
+        self.numbers = itertools.count(0, SESSIONS_PER_STEP)
+        # For each recent acknowledged step: the time of its reply, and its first number.
+        self.written: deque[tuple[float, int]] = deque()
+
+        self.writer = deployment.connect(server)
+        self.reader = deployment.connect(server, protocol=3, cache_config=CacheConfig(max_size=1000))
+        self.repeat(self.write_and_read, 0.1)
+        # Some applications open a connection for each request.
+        self.repeat(lambda: self.connect_once(deployment, server), 0.5)
+
+    @staticmethod
+    def session(number: int) -> bytes:
+        return hashlib.shake_128(b"%d" % number).digest(SESSION_BYTES)
+
+    def write_and_read(self) -> None:
+        first = next(self.numbers)
+        with self.writer.pipeline(transaction=False) as pipeline:
+            for number in range(first, first + SESSIONS_PER_STEP):
+                pipeline.set(self.session_key(number), self.session(number), ex=self.ttl_seconds)
+            pipeline.set(self.newest_key, first).execute()
+
+        now = time.monotonic()
+        self.written.append((now, first))
+        while self.written[0][0] < now - self.ttl_seconds / 2:
+            self.written.popleft()
+
+        number = random.choice(self.written)[1] + random.randrange(SESSIONS_PER_STEP)
+        self.expect(self.reader.get(self.session_key(number)) == self.session(number), f"session {number} is lost")
+        due = next((it for at, it in reversed(self.written) if at < now - STALE_SECONDS_MAX), 0)
+        newest = int(self.reader.get(self.newest_key) or 0)
+        self.expect(newest >= due, f"the cached number is {newest}, although {due} was written long ago")
+        self.completed += 1
+
+    def connect_once(self, deployment: Deployment, server: str) -> None:
+        with deployment.connect(server) as client:
+            client.get(self.newest_key)
+
+
+class Messages(Workload):
+    """While a subscriber is connected, it must receive every acknowledged message once, and in order."""
+
+    def __init__(self, deployment: Deployment, publisher: str, subscriber: str) -> None:
+        super().__init__(f"subscriber at {subscriber}")
+        self.publisher = deployment.connect(publisher)
+        self.subscriber = deployment.connect(subscriber)
+        self.next_number = 0
+        self.unacknowledged: set[int] = set()
+        self.repeat(self.publish, 0.05)
+        self.repeat(self.subscribe, 0)
+
+    def publish(self) -> None:
+        number = self.next_number
+        self.next_number += 1
+        self.unacknowledged.add(number)
+        self.publisher.publish(self.name, number)
+        self.unacknowledged.remove(number)
+
+    def subscribe(self) -> None:
+        # The library's own subscriber reconnects without an error, which would look like a gap in one connection.
+        connection = self.subscriber.connection_pool.make_connection()
+        try:
+            connection.send_command("SUBSCRIBE", self.name)
+            connection.read_response(push_request=True)
+            last = None
+            while not self.stopping.is_set():
+                if connection.can_read(timeout=0.5):
+                    number = int(connection.read_response(push_request=True)[2])
+                    is_next = last is None or (number > last and self.unacknowledged.issuperset(range(last + 1, number)))
+                    self.expect(is_next, f"message {number} came after {last}")
+                    last = number
+                    self.completed += 1
+        finally:
+            connection.disconnect()
+
+
+def wait_for_progress(workloads: list[Workload]) -> None:
+    """Waits until each workload has completed another step. A workload that is stuck would check nothing."""
+    before = {workload: workload.completed for workload in workloads}
+    for workload, completed in before.items():
+        wait_until(f"{workload.name} made progress", functools.partial(workload.has_passed, completed))
