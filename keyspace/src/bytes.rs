@@ -57,6 +57,7 @@ enum Repr {
 }
 
 impl Repr {
+    #[inline]
     fn inline(bytes: &[u8]) -> Option<Self> {
         let mut inline = [0; INLINE_BYTES_MAX];
         inline.get_mut(..bytes.len())?.copy_from_slice(bytes);
@@ -163,12 +164,14 @@ impl Default for Bytes {
 }
 
 impl From<&[u8]> for Bytes {
+    #[inline]
     fn from(bytes: &[u8]) -> Self {
         Self(Repr::inline(bytes).unwrap_or_else(|| Repr::owning(bytes.to_vec())))
     }
 }
 
 impl From<Vec<u8>> for Bytes {
+    #[inline]
     fn from(bytes: Vec<u8>) -> Self {
         Self(Repr::inline(&bytes).unwrap_or_else(|| Repr::owning(bytes)))
     }
@@ -193,12 +196,14 @@ impl From<Bytes> for Vec<u8> {
 }
 
 impl AsRef<[u8]> for Bytes {
+    #[inline]
     fn as_ref(&self) -> &[u8] {
         self
     }
 }
 
 impl Borrow<[u8]> for Bytes {
+    #[inline]
     fn borrow(&self) -> &[u8] {
         self
     }

@@ -112,6 +112,7 @@ pub fn set_free_bytes(bytes: usize) {
 }
 
 /// The limit that [`set_free_bytes`] has set for this thread.
+#[inline]
 pub fn free_bytes() -> Option<usize> {
     FREE_BYTES.get()
 }

@@ -60,6 +60,7 @@ impl Answer {
     /// Client sessions keep answers for deduplication up to a size limit, so this number decides which answers are
     /// kept. It must therefore be the same on every replica, and cannot depend on the sizes of types in this build.
     #[doc(hidden)]
+    #[inline]
     pub fn cost_bytes(&self) -> usize {
         const OVERHEAD: usize = 32;
         OVERHEAD

@@ -101,6 +101,7 @@ impl User {
     }
 
     /// Whether the user may do everything.
+    #[inline]
     pub fn is_unrestricted(&self) -> bool {
         self.selectors.iter().any(Selector::is_unrestricted)
     }
