@@ -97,7 +97,6 @@ def soak(program: str, work: str, folder: Path, options: argparse.Namespace) -> 
         began = time.monotonic()
         for number in range(options.faults):
             usage.quarter = 4 * number // options.faults
-            wait_for_progress(workloads)
             wait_until("a node was leader", deployment.leader)
             fault = draw_fault(deployment, chance)
             print(f"{time.strftime('%X')} fault {number + 1} of {options.faults}: {fault.signal.name} to {fault.process}", flush=True)
@@ -106,10 +105,10 @@ def soak(program: str, work: str, folder: Path, options: argparse.Namespace) -> 
             time.sleep(max(0.0, began + (number + 1) * options.interval - time.monotonic()))
             if exited := deployment.exited():
                 return [f"{name} has exited" for name in exited]
+            wait_for_progress(workloads)
             if any(workload.violations for workload in workloads):
                 break
 
-        wait_for_progress(workloads)
         violations = usage.finish()
         print()
         for workload in workloads:

@@ -121,7 +121,7 @@ class Deployment:
         name = "restored"
         node = ["--id=9", f"--dir={self.folder}/{name}"]
         node += [f"--client-addr={self.addresses[name]}", f"--peer-addr={self.addresses[f'{name}-peer']}"]
-        subprocess.run([self.program, "restore", BUCKET_URL, *node, *self.bucket_flags], check=True)
+        subprocess.run([self.program, "restore", BUCKET_URL, *node, *self.bucket_flags], stdout=subprocess.DEVNULL, check=True)
 
         self.commands[name] = [self.program, "serve", "--stop-with-stdin", *node, *self.tls_flags]
         self.start(name)

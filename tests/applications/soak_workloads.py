@@ -186,7 +186,7 @@ class Messages(Workload):
 
     def subscribe(self) -> None:
         # The library's own subscriber reconnects without an error, which would look like a gap in one connection.
-        connection = self.subscriber.connection_pool.make_connection()
+        connection = self.subscriber.connection_pool.get_connection()
         try:
             connection.send_command("SUBSCRIBE", self.name)
             connection.read_response(push_request=True)
@@ -200,10 +200,14 @@ class Messages(Workload):
                     self.completed += 1
         finally:
             connection.disconnect()
+            self.subscriber.connection_pool.release(connection)
 
 
 def wait_for_progress(workloads: list[Workload]) -> None:
-    """Waits until each workload has completed another step. A workload that is stuck would check nothing."""
+    """Waits until each workload has completed another step. Being stuck is a violation, since nothing is checked then."""
     before = {workload: workload.completed for workload in workloads}
     for workload, completed in before.items():
-        wait_until(f"{workload.name} made progress", functools.partial(workload.has_passed, completed))
+        try:
+            wait_until(f"{workload.name} made progress", functools.partial(workload.has_passed, completed))
+        except TimeoutError as error:
+            workload.violations.append(str(error))
