@@ -274,6 +274,12 @@ fn the_runs_that_have_found_bugs_pass() {
              cut-link-under-removal,empty-directory,isolation,removed-guest,slow-disk,stop,bucket,gateways,groups,\
              many-gateways,member-list,small-socket-buffers",
         ),
+        (
+            592_389_459,
+            "ballast,group-changes,large-messages,large-reads,large-writes,lock-renewal,locks,messages,new-channels,\
+             permissions,restores,transactions,gateways,groups,limited-replicas,more-nodes,only-gateways,\
+             overlapping-faults,slow-client-links",
+        ),
     ];
     for (seed, features) in runs {
         run_passing_seeds(seed..seed + 1, with_features(features));

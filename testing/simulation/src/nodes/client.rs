@@ -259,6 +259,9 @@ impl Client {
             Some(Failure::ClosedConnection) if self.is_subscriber => {
                 own_excuse.or_else(|| self.world.excuse(Excuse::RemovedGroup, since..elapsed()))
             }
+            Some(Failure::Error(error)) if error.starts_with("UNKNOWNRESULT") => {
+                own_excuse.or_else(|| self.world.write_outlived_group(since..elapsed()))
+            }
             _ => own_excuse,
         };
         let command = self.last_command.as_deref().unwrap_or("a command");

@@ -23,6 +23,8 @@ pub(super) enum Excuse {
     FullDisks,
     /// A group was removed while links were congested. This excuses only the disconnection of subscribers.
     RemovedGroup,
+    /// A write was still crossing a congested link 5 s after its group was removed. This excuses only `UNKNOWNRESULT`.
+    DeletedGroup,
     /// A gateway with restricted permissions does not hedge a change of settings while its link is congested.
     RestrictedGateway,
     /// Several links of one node are cut, so it may reach no other replica of a group. This excuses only a delay of
@@ -45,6 +47,7 @@ impl Excuse {
                 "While full disks make the group answer writes with `MISCONF`, reads go on"
             }
             Self::RemovedGroup => "A removed group keeps its last messages for 5 s",
+            Self::DeletedGroup => "A removed group is deleted after 5 s",
             Self::RestrictedGateway => "if a node or a link fails. It may also fail with",
             Self::UnreachableGroup => "if the node reaches none of the group's other replicas",
         }
@@ -68,6 +71,7 @@ mod tests {
             KilledClient,
             FullDisks,
             RemovedGroup,
+            DeletedGroup,
             RestrictedGateway,
             UnreachableGroup,
         ];

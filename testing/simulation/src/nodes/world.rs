@@ -245,6 +245,16 @@ impl World {
             .then_some(Excuse::UnreachableGroup)
     }
 
+    /// Returns `Excuse::DeletedGroup` if a write that was in flight during `time` may have outlived its group.
+    pub(super) fn write_outlived_group(&self, time: Range<Duration>) -> Option<Excuse> {
+        /// How long a removed group still answers.
+        const LINGER: Duration = Duration::from_secs(5);
+
+        let before_deletion =
+            time.start..time.end.checked_sub(LINGER).filter(|it| *it >= time.start)?;
+        self.excuse(Excuse::RemovedGroup, before_deletion).map(|_| Excuse::DeletedGroup)
+    }
+
     /// Returns `Excuse::LongCommand` if a script that runs for seconds may have delayed a node during `time`. Scripts
     /// take that long only on the slow CPU that [`Feature::LongScripts`] gives the nodes.
     pub(super) fn long_command(&self, time: Range<Duration>) -> Option<Excuse> {
