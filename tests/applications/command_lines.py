@@ -82,7 +82,9 @@ def replies_to_ping(address: str) -> bool:
     host, port = address.split(":")
     with contextlib.suppress(OSError), socket.create_connection((host, int(port)), START_SECONDS) as connection:
         connection.sendall(b"PING\r\n")
-        return bool(connection.recv(100))
+        # A server that requires a password or TLS refuses the command, and is still serving.
+        reply = connection.recv(100)
+        return reply.startswith((b"+PONG", b"-NOAUTH")) or b"TLS" in reply
     return False
 
 
@@ -106,10 +108,11 @@ def failure_of(line: str, is_server: bool, cluster: Cluster) -> str | None:
             is_serving = is_server and replies_to_ping(variables["FREE_1"])
 
         process.kill()
-        if process.wait() == 0 or is_serving:
+        exit_code = process.wait()
+        if is_serving if is_server else exit_code == 0:
             return None
         messages.seek(0)
-        return f"exit code {process.returncode}: {messages.read().decode(errors='replace').strip()[-400:]}"
+        return f"exit code {exit_code}: {messages.read().decode(errors='replace').strip()[-400:]}"
 
 
 def compare(programs: dict[str, str], seeds: Callable[[], Iterator[int]]) -> int:
@@ -121,8 +124,9 @@ def compare(programs: dict[str, str], seeds: Callable[[], Iterator[int]]) -> int
         for cluster in clusters:
             host, port = cluster.clients[cluster.leader()].split(":")
             connect_when_ready((host, int(port))).stream.close()
-            cluster.operate("backup", f"{cluster.folder}/backup")
-            cluster.operate("export", f"{cluster.folder}/dump.rdb")
+            # Both programs read the files that the previous release has written.
+            clusters[0].operate("backup", f"{cluster.folder}/backup")
+            clusters[0].operate("export", f"{cluster.folder}/dump.rdb")
 
         for seed in seeds():
             source = random.Random(seed)

@@ -12,6 +12,7 @@ The part `slow-disk` needs strace.
 
 import argparse
 import contextlib
+import hashlib
 import itertools
 import random
 import re
@@ -24,6 +25,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import command_lines
 import random_commands
@@ -45,8 +47,9 @@ MEMORY_LIMIT_BYTES = 1 << 20
 BALLAST_BYTES = 8 << 10
 # With much slower syncs, the nodes cannot elect a leader.
 SYNC_DELAY_MICROS = 100_000
-# Deleted collections are freed in the background, so a full store does not always reject the same write.
-REPETITIONS_OF_A_BREAK = 3
+# Some results depend on timing. For example, deleted collections are freed in the background, so a full store does not
+# always reject the same write. A case with a break is therefore repeated this often with each program.
+REPETITIONS = 10
 
 # The replies to these commands describe a process or a connection, so only their success is compared.
 SERVER_COMMANDS = """
@@ -150,18 +153,21 @@ def reset(address: Address, environment: Environment) -> None:
             assert replies[-1].value.startswith("OOM"), f"the store is not full: {replies[-1]}"
 
 
-def data_break(addresses: list[Address], steps: list[Step]) -> Break | None:
-    """Compares the replies to `steps`, up to the first step after which the two stores may hold different data."""
-    replies = []
-    for address in addresses:
-        server = Server(address)
-        with server.stream:
-            replies.append(list(server.run(steps)))
+def replies_by_step(address: Address, steps: list[Step]) -> list[list[Reply]]:
+    server = Server(address)
+    with server.stream:
+        return list(server.run(steps))
 
+
+def data_break(steps: list[Step], *replies: list[list[Reply]]) -> Break | None:
+    """Compares two programs' replies to `steps`, up to the first step after which their stores may hold different data."""
     for position, (step, *pair) in enumerate(zip(steps, *replies)):
         for words, previous, current in zip(step.commands, *pair):
             if previous.kind == "-" and current.kind != "-":
                 return None
+            # The reply to `HELLO` has the version and the connection's id.
+            if words[0] == "HELLO" and current.kind != "-":
+                continue
             if previous.kind != "-" and previous != current and comparable(words, previous) != comparable(words, current):
                 return Break(position, words[0], previous, current)
     return None
@@ -186,9 +192,8 @@ def replies_until_closed(address: Address, steps: list[Step]) -> list[Reply]:
         return replies
 
 
-def server_break(addresses: list[Address], steps: list[Step]) -> Break | None:
+def server_break(steps: list[Step], *replies: list[Reply]) -> Break | None:
     """Compares only which commands succeed. A command may have several replies, so a break is ascribed to the last step."""
-    replies = [replies_until_closed(address, steps) for address in addresses]
     for previous, current in itertools.zip_longest(*replies, fillvalue=Reply("-", "(no reply)")):
         if (previous.kind == "-") != (current.kind == "-"):
             return Break(len(steps) - 1, "a command", previous, current) if current.kind == "-" else None
@@ -203,10 +208,13 @@ def lua_expression(source: random.Random, depth: int) -> str:
 
 
 def draw_data_steps(source: random.Random, environment: Environment) -> list[Step]:
-    steps = [Step("alone", [["PING"]]), *draw_steps(source, list(random_commands.ALL_FAMILIES))]
+    steps = [Step("alone", [["HELLO", source.choice("23")]]), *draw_steps(source, list(random_commands.ALL_FAMILIES))]
     for _ in range(5):
-        script = Step("alone", [["EVAL", f"return {lua_expression(source, 3)}", "1", "l1", "argument"]])
-        steps.insert(source.randint(1, len(steps)), script)
+        script = f"return {lua_expression(source, 3)}"
+        arguments = ["1", "l1", "argument"]
+        by_hash = [["SCRIPT", "LOAD", script], ["EVALSHA", hashlib.sha1(script.encode()).hexdigest(), *arguments]]
+        position = source.randint(1, len(steps))
+        steps[position:position] = [Step("alone", [words]) for words in source.choice([by_hash, [["EVAL", script, *arguments]]])]
 
     if environment.is_full:
         # With large elements, a case uses up the reserves above the limit.
@@ -234,33 +242,57 @@ def shorten(steps: list[Step], found: Break, run: Callable[[list[Step]], Break |
     return steps
 
 
+@dataclass(frozen=True)
+class Comparison:
+    """Runs one kind of case at the two programs."""
+
+    previous: Address
+    current: Address
+    environment: Environment
+    is_about_data: bool
+
+    def play(self, address: Address, steps: list[Step]) -> list[Any]:
+        reset(address, self.environment)
+        return replies_by_step(address, steps) if self.is_about_data else replies_until_closed(address, steps)
+
+    def break_at(self, address: Address, steps: list[Step], expected: list[Any]) -> Break | None:
+        compare = data_break if self.is_about_data else server_break
+        return compare(steps, expected, self.play(address, steps))
+
+    def find_break(self, steps: list[Step]) -> Break | None:
+        return self.break_at(self.current, steps, self.play(self.previous, steps))
+
+    def is_reproducible(self, steps: list[Step], expected: list[Any]) -> bool:
+        """Whether the previous release always gives the `expected` replies, and the current program breaks them again."""
+        def breaks_again(address: Address) -> bool:
+            return any(self.break_at(address, steps, expected) for _ in range(REPETITIONS))
+
+        return breaks_again(self.current) and not breaks_again(self.previous)
+
+
 def compare_commands(name: str, programs: dict[str, str], seeds: Callable[[], Iterator[int]]) -> int:
     """Returns the number of cases with a break."""
     environment = ENVIRONMENTS[name]
     kinds: Counter[tuple[str, str]] = Counter()
     command_count = 0
     with contextlib.ExitStack() as stack:
-        addresses = [
-            stack.enter_context(running(programs["previous"], programs["previous"], environment)),
-            stack.enter_context(running(programs["current"], programs[environment.gateway or "current"], environment)),
-        ]
+        previous = stack.enter_context(running(programs["previous"], programs["previous"], environment))
+        current = stack.enter_context(running(programs["current"], programs[environment.gateway or "current"], environment))
         for seed in seeds():
-            draw, find_break = (draw_data_steps, data_break) if seed % 2 else (draw_server_steps, server_break)
-
-            def run(steps: list[Step], find_break: Callable[[list[Address], list[Step]], Break | None] = find_break) -> Break | None:
-                for address in addresses:
-                    reset(address, environment)
-                return find_break(addresses, steps)
-
-            steps = draw(random.Random(seed), environment)
+            comparison = Comparison(previous, current, environment, is_about_data=seed % 2 == 1)
+            steps = (draw_data_steps if comparison.is_about_data else draw_server_steps)(random.Random(seed), environment)
             command_count += sum(len(step.commands) for step in steps)
-            if not (found := run(steps)) or not all(run(steps) for _ in range(1, REPETITIONS_OF_A_BREAK)):
+            expected = comparison.play(previous, steps)
+            if not (found := comparison.break_at(current, steps, expected)):
+                continue
+            if not comparison.is_reproducible(steps, expected):
+                print(f"--only {name} --seed {seed}: ignored, because the result depends on timing", flush=True)
                 continue
 
             kinds[found.kind()] += 1
             if kinds[found.kind()] == 1:
                 print(f"--only {name} --seed {seed} --seconds 0:")
-                for step in steps if environment.has_slow_disk else shorten(steps, found, run):
+                for step in steps if environment.has_slow_disk else shorten(steps, found, comparison.find_break):
                     for words in on_the_wire(step):
                         print("   ", shlex.join(word if len(word) < 200 else f"({len(word)} bytes)" for word in words))
                 print(f"  previous: {text_of(found.previous)[:300]}\n  current:  {text_of(found.current)[:300]}", flush=True)
