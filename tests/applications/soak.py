@@ -18,7 +18,15 @@ from pathlib import Path
 
 from soak_deployment import BUCKET, GATEWAYS, NODES, Deployment, wait_until
 from soak_usage import Usage
-from soak_workloads import Cache, Locks, Messages, Queue, Workload, wait_for_progress
+from soak_workloads import (
+    Cache,
+    Ledger,
+    Locks,
+    Messages,
+    Queue,
+    Workload,
+    wait_for_progress,
+)
 
 # A restart would hide a leak, so the first node and the first gateway are only ever paused.
 LASTING_NODE = NODES[0]
@@ -41,7 +49,9 @@ class Fault:
         if self.signal == signal.SIGSTOP:
             process.send_signal(signal.SIGCONT)
         else:
-            process.wait(FAULT_SECONDS)
+            exit_code = process.wait(FAULT_SECONDS)
+            if self.signal == signal.SIGTERM and self.process != BUCKET and exit_code != 0:
+                sys.exit(f"FAILED: {self.process} has exited with {exit_code} after SIGTERM")
             deployment.start(self.process)
 
 
@@ -59,17 +69,18 @@ def start_workloads(deployment: Deployment, work: str, interval_seconds: int, st
     workloads: list[Workload] = []
     for library, gateway in queues.items():
         queue = Queue(deployment, library, gateway, work)
-        stack.callback(queue.run.stop)
+        stack.callback(queue.kill)
         workloads.append(queue)
 
     servers = [*GATEWAYS, LASTING_NODE]
     workloads.append(Locks(deployment, servers))
+    workloads += [Ledger(deployment, server) for server in servers]
     workloads += [Cache(deployment, server, ttl_seconds=3 * interval_seconds) for server in servers]
     workloads += [Messages(deployment, LASTING_GATEWAY, server) for server in servers]
     return workloads
 
 
-def compare_copies(deployment: Deployment, locks: Locks) -> list[str]:
+def compare_copies(deployment: Deployment, ledgers: list[Ledger]) -> list[str]:
     """Checks the replicas and the bucket, after the workloads have ended."""
     violations = []
     verified = deployment.operate("verify")
@@ -78,9 +89,9 @@ def compare_copies(deployment: Deployment, locks: Locks) -> list[str]:
 
     time.sleep(RECOVERY_POINT_SECONDS)
     for server in [LASTING_NODE, deployment.start_restored_node()]:
-        count = int(deployment.connect(server).get(locks.KEY) or 0)
-        if count < locks.last_written:
-            violations.append(f"{server} has the count {count}, but {locks.last_written} was written")
+        for ledger in ledgers:
+            if lost := ledger.lost_in(deployment.connect(server)):
+                violations.append(f"{server} lacks {len(lost)} keys of the {ledger.name}, from number {lost[0]} on")
     return violations
 
 
@@ -115,7 +126,7 @@ def soak(program: str, work: str, folder: Path, options: argparse.Namespace) -> 
             workload.finish()
             print(f"{workload.name:28}{workload.summary()}", flush=True)
             violations += [f"{workload.name}: {violation}" for violation in workload.violations[:5]]
-        return violations + compare_copies(deployment, next(it for it in workloads if isinstance(it, Locks)))
+        return violations + compare_copies(deployment, [it for it in workloads if isinstance(it, Ledger)])
 
 
 def main(program: str, work: str, arguments: list[str]) -> None:
@@ -126,6 +137,10 @@ def main(program: str, work: str, arguments: list[str]) -> None:
     options = parser.parse_args(arguments)
     if not shutil.which("minio"):
         sys.exit("the soak test needs MinIO as its bucket; install it, and put `minio` on the PATH")
+
+    # The default action of these signals would leave the test's processes behind.
+    for ending in signal.SIGTERM, signal.SIGHUP:
+        signal.signal(ending, lambda *_: sys.exit("the test was interrupted"))
 
     folder = Path(tempfile.mkdtemp(prefix="soak-", dir=work))
     print(f"seed {options.seed}; the logs are in {folder}", flush=True)

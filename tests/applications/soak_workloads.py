@@ -1,4 +1,4 @@
-"""The applications of the soak test. Each checks its own results while it runs, and keeps a bounded amount of data."""
+"""The applications of the soak test. Each checks its own results while it runs, and keeps little data for long."""
 
 import functools
 import hashlib
@@ -16,6 +16,7 @@ import gateway
 import jobs
 import redis
 from redis.cache import CacheConfig
+from redis.exceptions import LockNotOwnedError
 from soak_deployment import Deployment, wait_until
 
 LOCK_SECONDS = 15
@@ -26,7 +27,7 @@ SESSIONS_PER_STEP = 10
 
 
 class Workload:
-    """Threads that repeat a step until the test ends. A Redis error is only counted, because faults cause some."""
+    """Threads that repeat a step until the test ends. Most Redis errors are only counted, because faults cause some."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -41,6 +42,8 @@ class Workload:
             while not self.stopping.wait(pause_seconds):
                 try:
                     step()
+                except (redis.TimeoutError, LockNotOwnedError) as error:
+                    self.violations.append(repr(error))
                 except redis.RedisError as error:
                     self.errors[type(error).__name__] += 1
                     time.sleep(0.1)
@@ -57,10 +60,14 @@ class Workload:
     def has_passed(self, completed: int) -> bool:
         return self.completed > completed
 
-    def finish(self) -> None:
+    def stop(self) -> None:
         self.stopping.set()
         for thread in self.threads:
             thread.join()
+
+    def finish(self) -> None:
+        """Stops the workload, and makes its last checks."""
+        self.stop()
 
     def summary(self) -> str:
         return f"{self.completed} checked; errors: {dict(self.errors) or 'none'}"
@@ -82,9 +89,13 @@ class Queue(Workload):
         self.completed = len(self.run.runs)
 
     def finish(self) -> None:
-        super().finish()
+        self.stop()
         self.run.job_count = 0
         self.expect(self.run.wait_until(self.run.is_complete), "acknowledged jobs have not run")
+
+    def kill(self) -> None:
+        """The thread that counts the jobs is stopped first, because it would restart the workers."""
+        self.stop()
         self.run.stop()
 
     def summary(self) -> str:
@@ -93,8 +104,6 @@ class Queue(Workload):
 
 class Locks(Workload):
     """Clients increment a counter with `GET` and `SET` under a lock. A second holder or a lost write loses a count."""
-
-    KEY = "counter"
 
     def __init__(self, deployment: Deployment, servers: list[str]) -> None:
         super().__init__("locks")
@@ -109,14 +118,39 @@ class Locks(Workload):
             return
 
         # After an error the lock is left to expire, because the failed write may still take effect for a few seconds.
-        count = int(client.get(self.KEY) or 0)
+        count = int(client.get("counter") or 0)
         self.expect(self.last_written <= count <= self.sent, f"the counter is {count}, but {self.last_written} was written")
         self.sent += 1
-        client.set(self.KEY, count + 1)
+        client.set("counter", count + 1)
         self.expect(self.last_written <= count, f"two holders have written {count + 1}")
         self.last_written = count + 1
         self.completed += 1
         lock.release()
+
+
+class Ledger(Workload):
+    """Counts with `INCR`, which shows a write that is executed twice. It also keeps a permanent key for each count."""
+
+    def __init__(self, deployment: Deployment, server: str) -> None:
+        super().__init__(f"ledger at {server}")
+        self.client = deployment.connect(server)
+        self.failed = 0
+        self.counts: list[int] = []
+        self.repeat(self.record, 0.25)
+
+    def record(self) -> None:
+        self.failed += 1
+        count = self.client.incr(self.name)
+        self.failed -= 1
+        self.completed += 1
+        self.expect(0 <= count - self.completed <= self.failed, f"the count is {count} after {self.completed} increments")
+
+        self.client.set(f"{self.name}:{count}", count)
+        self.counts.append(count)
+
+    def lost_in(self, copy: redis.Redis) -> list[int]:
+        values = copy.mget([f"{self.name}:{count}" for count in self.counts])
+        return [count for count, value in zip(self.counts, values, strict=True) if value != b"%d" % count]
 
 
 class Cache(Workload):
@@ -190,12 +224,14 @@ class Messages(Workload):
         try:
             connection.send_command("SUBSCRIBE", self.name)
             connection.read_response(push_request=True)
-            last = None
+            # Earlier messages may arrive too, since they were published at about the time of the subscription.
+            first_due = self.next_number
+            last = -1
             while not self.stopping.is_set():
                 if connection.can_read(timeout=0.5):
                     number = int(connection.read_response(push_request=True)[2])
-                    is_next = last is None or (number > last and self.unacknowledged.issuperset(range(last + 1, number)))
-                    self.expect(is_next, f"message {number} came after {last}")
+                    skipped = range(last + 1 if last >= 0 else first_due, number)
+                    self.expect(number > last and self.unacknowledged.issuperset(skipped), f"message {number} came after {last}")
                     last = number
                     self.completed += 1
         finally:
