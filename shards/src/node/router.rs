@@ -135,7 +135,7 @@ impl Router {
     /// The group that is expected to execute `ops`, or `SeveralGroups` if no single group is.
     ///
     /// The result is `GroupAfterSearch` if a script may have to be copied to that group. The whole request waits for
-    /// that copy, and so must not contain the commands of other clients.
+    /// that copy, and so must not contain the group's other commands.
     pub(super) fn destination_of(&self, ops: &[Op]) -> Destination {
         if !self.clients.view.is_sharded() {
             return Destination::OnlyGroup;
@@ -209,10 +209,11 @@ impl Router {
 
         let view = self.clients.view.get();
         let calls = request.next_calls(first, &view);
-        let missing = &self.missing_scripts(&calls) - &request.sought;
-        if !missing.is_empty() {
-            request.sought.extend(&missing);
-            return self.supply(missing, request);
+        let missing = self.missing_scripts(&calls);
+        let unsought = &missing - &request.sought;
+        if !unsought.is_empty() {
+            request.sought.extend(&unsought);
+            return self.supply(unsought, request);
         }
         let admitted_at = request.admitted_at();
         let last = calls.iter().filter_map(|call| call.positions.last().copied()).max();
@@ -226,9 +227,13 @@ impl Router {
             let round = Arc::clone(&round);
             let clients = Arc::clone(&self.clients);
             let scripts = Arc::clone(&self.scripts);
+            // `NOSCRIPT` for a script that was not found is no sign that the group has lost its other scripts.
+            let expects_noscript = missing.iter().any(|(lacking, _)| *lacking == group);
             let record = move |result: Result<ShardOutput, _>| match result {
                 Ok(output) => {
-                    scripts.check(group, output.answers());
+                    if !expects_noscript {
+                        scripts.check(group, output.answers());
+                    }
                     let record = move |output| round.record(group, &positions, Ok(output));
                     clients.finish_change_of_settings(output, record);
                 }

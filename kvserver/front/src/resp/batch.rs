@@ -17,9 +17,8 @@
 //!
 //! Within a queue, each destination has a *lane*, and only commands in the same lane may share a
 //! request. There is a lane for each Raft group, and one more for pipelines that need several
-//! groups. Each group has a second lane for calls of scripts that it is not known to have. Such a
-//! call shares its request with no other client, because the search for the script may have to wait
-//! for a busy group.
+//! groups. Each group has a second lane for calls of scripts that it is not known to have, because
+//! the search for a script may have to wait for a busy group.
 //!
 //! # Waits
 //!
@@ -398,8 +397,6 @@ impl CommandQueue {
         let lane = self.lanes.get_mut(&group)?;
         let oldest = lane.waiting.front()?;
         let sharing = oldest.request.sharing;
-        let is_shareable = matches!(sharing, Sharing::Reads | Sharing::Writes)
-            && !matches!(group, Destination::GroupAfterSearch(_));
         let since = oldest.since;
         let is_refused = self.budget.is_full() && lane.timeout_ahead().is_some();
         stages::asked(since);
@@ -429,7 +426,8 @@ impl CommandQueue {
             let answers_fit = sharing == Sharing::Reads || answers_fit(answers_with_it, store);
             let commands_fit =
                 ops.len() + request.ops.len() <= COMMANDS_MAX && bytes_with_it <= BYTES_MAX;
-            let may_share = is_shareable && request.sharing == sharing;
+            let may_share =
+                matches!(sharing, Sharing::Reads | Sharing::Writes) && request.sharing == sharing;
             let may_join = parts.is_empty() || (may_share && commands_fit && answers_fit);
             if !may_join {
                 break;

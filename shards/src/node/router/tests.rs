@@ -223,6 +223,18 @@ fn a_script_that_may_have_to_be_copied_is_not_batched_with_its_groups_other_comm
     assert_eq!(test.router.destination_of(&[command(&call)]), Destination::Group(SECOND.0));
 }
 
+#[virtual_time::test]
+fn the_call_of_a_script_that_no_group_has_leaves_the_other_scripts_known() {
+    let test = TestRouter::new();
+    let call = ["EVALSHA", HASH, "1", OF_SECOND];
+    test.command(&["EVAL", SCRIPT, "1", OF_FIRST]);
+    test.command(&call);
+
+    let (answers, _) = test.command(&["EVALSHA", &"0".repeat(40), "1", OF_SECOND]);
+    assert!(matches!(&answers[..], [Answer::Reply(it)] if it.starts_with(b"-NOSCRIPT")));
+    assert_eq!(test.router.destination_of(&[command(&call)]), Destination::Group(SECOND.0));
+}
+
 /// Loses the first call that contains a `SCRIPT LOAD`.
 struct LossyWay {
     way: Way,

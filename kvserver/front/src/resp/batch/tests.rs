@@ -464,15 +464,6 @@ fn call_of_unknown_script() -> StoreRequest {
 }
 
 #[virtual_time::test]
-fn the_calls_of_unknown_scripts_share_no_request() {
-    let mut fixture = Fixture { forecast: UNEXPECTED, ..Fixture::new() };
-    fixture.push(1, call_of_unknown_script());
-    fixture.push(2, call_of_unknown_script());
-    fixture.submit();
-    assert_eq!(fixture.store.requests(), [1, 1]);
-}
-
-#[virtual_time::test]
 fn the_call_of_an_unknown_script_passes_a_slow_command_in_another_group() {
     let mut fixture = Fixture { forecast: UNEXPECTED, ..Fixture::new() };
     fixture.batches.set_result_budget(0);
