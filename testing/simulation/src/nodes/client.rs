@@ -259,7 +259,7 @@ impl Client {
             Some(Failure::ClosedConnection) if self.is_subscriber => {
                 own_excuse.or_else(|| self.world.excuse(Excuse::RemovedGroup, since..elapsed()))
             }
-            Some(Failure::Error(error)) if error.starts_with("UNKNOWNRESULT") => {
+            Some(Failure::Error(error)) if error.starts_with("UNKNOWNRESULT the command may") => {
                 own_excuse.or_else(|| self.world.write_outlived_group(since..elapsed()))
             }
             _ => own_excuse,

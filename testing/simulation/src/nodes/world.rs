@@ -250,9 +250,8 @@ impl World {
         /// How long a removed group still answers.
         const LINGER: Duration = Duration::from_secs(5);
 
-        let before_deletion =
-            time.start..time.end.checked_sub(LINGER).filter(|it| *it >= time.start)?;
-        self.excuse(Excuse::RemovedGroup, before_deletion).map(|_| Excuse::DeletedGroup)
+        self.excuse(Excuse::DeletedGroup, time.end..time.end)
+            .filter(|_| time.start + LINGER <= time.end)
     }
 
     /// Returns `Excuse::LongCommand` if a script that runs for seconds may have delayed a node during `time`. Scripts

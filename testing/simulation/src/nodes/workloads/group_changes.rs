@@ -49,9 +49,12 @@ pub(super) fn run(world: &World) {
         }
         if let Some((group, excuse)) = removed.zip(excuse) {
             let settled = before.settled + u64::from(has_begun);
-            let aftermath =
-                if is_removed(world, group, settled) { REMOVAL_AFTERMATH } else { Duration::ZERO };
-            excuse.end_in(aftermath);
+            if is_removed(world, group, settled) {
+                world.begin_excuse(Excuse::DeletedGroup).end_in(REMOVAL_AFTERMATH);
+                excuse.end_in(REMOVAL_AFTERMATH);
+            } else {
+                excuse.end_in(Duration::ZERO);
+            }
         }
     }
 }
