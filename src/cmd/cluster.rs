@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::fs::{File, TryLockError};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -103,6 +104,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
     let connector = args.access.connector()?;
     let mut file = ClusterFile::open_or_create(&args.dir, args.nodes)?;
+    let _lock = lock_directory(&args.dir)?;
     let first_address = format!("127.0.0.1:{}/127.0.0.1:{}", args.peer_port, args.client_port);
     lost_directories::replace(&args.dir, &mut file, &first_address)?;
 
@@ -146,6 +148,18 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         }
     }
     cluster.stop()
+}
+
+/// Fails if another `oarlock cluster` runs from `dir`. This command would mistake that cluster's nodes for its own, and
+/// would give them its own addresses. A file system without locks is accepted.
+fn lock_directory(dir: &Path) -> anyhow::Result<File> {
+    let lock = File::open(dir).with_context(|| format!("cannot open {}", dir.display()))?;
+    ensure!(
+        !matches!(lock.try_lock(), Err(TryLockError::WouldBlock)),
+        "a cluster is already running from {}; stop it with Ctrl-C, or give this one another --dir and other ports",
+        dir.display()
+    );
+    Ok(lock)
 }
 
 /// Prints a line, and ignores errors: the nodes keep running even if standard output is closed.

@@ -163,6 +163,23 @@ fn a_new_node_takes_the_place_of_one_that_lost_its_directory() {
 }
 
 #[test]
+fn a_second_start_from_the_same_directory_leaves_the_running_cluster_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    let clients = three_ports();
+    let cluster = start(&data, clients, three_ports());
+    let members = || run_ok(&["member", "list", "--addr", &loopback(clients).to_string()]);
+    let before = members();
+
+    let second = oarlock(cluster_args(&data, clients, three_ports())).output().unwrap();
+    let error = String::from_utf8_lossy(&second.stderr);
+    assert_eq!(second.status.code(), Some(1));
+    assert!(error.contains("a cluster is already running"), "{error}");
+    assert_eq!(members(), before);
+    stop(cluster);
+}
+
+#[test]
 fn a_new_cluster_does_not_mistake_another_cluster_on_its_ports_for_itself() {
     let dir = tempfile::tempdir().unwrap();
     let (clients, peers) = (three_ports(), three_ports());

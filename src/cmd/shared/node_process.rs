@@ -46,7 +46,9 @@ impl NodeProcess {
 
         let mut args: Vec<String> = ["serve", "--id"].map(str::to_owned).to_vec();
         args.push(member.id.to_string());
-        args.extend(["--dir".to_owned(), node_dir.display().to_string()]);
+        // The user may run the printed command in another directory, where a relative path would start an empty node.
+        let absolute_dir = std::path::absolute(&node_dir).unwrap_or_else(|_| node_dir.clone());
+        args.extend(["--dir".to_owned(), absolute_dir.display().to_string()]);
         args.extend(["--client-addr".to_owned(), client_addr.clone()]);
         args.extend(["--peer-addr".to_owned(), member.peer_addr.clone()]);
 
