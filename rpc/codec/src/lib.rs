@@ -55,6 +55,9 @@ thread_local! {
 /// A type that is sent between peers or stored in the log, with its schema number and size limit.
 ///
 /// Values in a log must stay readable by later builds; [`assert_encoded`] helps to test that.
+#[diagnostic::on_unimplemented(
+    note = "for a type of your own, derive `Serialize` and `Deserialize`, and add `impl Wire for YourType {{}}`"
+)]
 pub trait Wire: Serialize + DeserializeOwned {
     /// The byte written before the value. Raise it when the encoding changes its meaning.
     ///
