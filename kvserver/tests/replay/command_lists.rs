@@ -21,10 +21,10 @@ fn commands_introduced_by(level: Level) -> String {
 
 #[test]
 fn no_command_is_added_to_a_released_level_or_removed_from_it() {
-    let levels = [Level::ONE, Level::TWO, Level::THREE, Level::FOUR];
+    let levels = [Level::ONE, Level::TWO, Level::THREE, Level::FOUR, Level::FIVE];
     assert_eq!(
         levels.map(commands_introduced_by),
-        ["73 760d8930", "133 84ec12a3", "34 813776bd", "0 32d70693"],
+        ["73 760d8930", "133 84ec12a3", "34 813776bd", "0 32d70693", "2 54204fc0"],
         "a new command needs a level that has not been released; see \"Give a change its level\" in CONTRIBUTING.md"
     );
 }

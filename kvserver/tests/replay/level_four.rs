@@ -6,19 +6,17 @@
 
 use std::time::Duration;
 
-use oarlock_keyspace::ClientFlags;
-use oarlock_kvserver::sharding::Maintenance;
-use oarlock_kvserver::{Batch, KvMachine, Level, Op};
+use oarlock_kvserver::{KvMachine, Level};
 
 use crate::groups::one_of_several;
-use crate::level_three::scene::{Scene, Sent, command, show};
+use crate::level_three::scene::Scene;
 use crate::level_three::{events, families, mixed};
+use crate::reserve::{CONSUMER, PRODUCER, fill, full_store, is_refusal, send};
 
 #[test]
 fn each_family_of_commands_replays_as_released() {
-    let digests = families::FAMILIES.map(|family| {
-        format!("{} {:08x}", family.name, families::replay_at(Level::FOUR, family.name))
-    });
+    let digests = families::FAMILIES
+        .map(|family| format!("{} {:08x}", family.name, families::replay_at(Level::FOUR, &family)));
     let released = [
         "strings d7c4f284",
         "bits 42a7e263",
@@ -59,50 +57,8 @@ fn messages_and_wake_ups_replay_as_released() {
     assert_eq!(events::replay(Level::FOUR), 0x6d87_9661);
 }
 
-/// Sends `transaction`, a list of commands separated by `;`, as one client's transaction. Returns the last answer as
-/// text.
-fn send(scene: &mut Scene, is_consumer: bool, transaction: &str) -> String {
-    let mut flags = ClientFlags::default();
-    flags.wants_taken_answers = true;
-    flags.is_consumer = is_consumer;
-
-    let mut ops: Vec<_> = transaction.split("; ").map(command).collect();
-    let last = ops.len() - 1;
-    let mut batch = Batch::default();
-    batch.takes_turn = true;
-    batch.push_client(ops.len(), std::slice::from_ref(&(0..ops.len())), flags);
-    ops.push(Op::Batch(batch));
-    show(&scene.send(Sent::Alone, ops)[last])
-}
-
-fn is_refusal(shown: &str) -> bool {
-    ["OutOfMemory", "DisksAreFull", "-OOM", "-MISCONF"].iter().any(|error| shown.contains(error))
-}
-
-/// Repeats `transaction` until the store refuses it, and checks that the first repetition was accepted. `#n` in the
-/// text is replaced by the number of the repetition.
-fn fill(scene: &mut Scene, is_consumer: bool, transaction: &str) {
-    let mut texts = (0..400).map(|nth| transaction.replace("#n", &nth.to_string()));
-    let taken = texts.position(|text| is_refusal(&send(scene, is_consumer, &text)));
-    assert!(taken > Some(0), "{transaction} was taken {taken:?} times");
-}
-
-/// A store with a limit of 2 MB, which a producer has reached.
-fn full_store(are_disks_full: bool) -> Scene {
-    let mut scene = Scene::at(Level::FOUR);
-    scene.check("SET note abc", "+OK");
-    scene.check("ZADD window 1 a 2 b", ":2");
-    if are_disks_full {
-        scene.maintenance(&Maintenance::DiskLimit(Some(2_000_000)));
-    } else {
-        scene.check("CONFIG SET maxmemory 2000000", "+OK");
-    }
-    fill(&mut scene, false, "RPUSH queue <20000>");
-    scene
-}
-
 fn replay_writes_to_full_store(are_disks_full: bool) -> u32 {
-    let mut scene = full_store(are_disks_full);
+    let mut scene = full_store(Level::FOUR, are_disks_full);
     for (is_taken, transaction) in [
         (false, "SET new 1"),
         (false, "APPEND note d"),
@@ -120,10 +76,10 @@ fn replay_writes_to_full_store(are_disks_full: bool) -> u32 {
         (true, "SET arq:result:1 1"),
         (false, "SET celery-task-meta-2 {}"),
     ] {
-        let shown = send(&mut scene, false, transaction);
+        let shown = send(&mut scene, PRODUCER, transaction);
         assert_eq!(!is_refusal(&shown), is_taken, "{transaction:.80} gave {shown}");
     }
-    assert!(send(&mut scene, false, "ZREM window a").starts_with("Taken"));
+    assert!(send(&mut scene, PRODUCER, "ZREM window a").starts_with("Taken"));
     scene.digest()
 }
 
@@ -138,13 +94,13 @@ fn writes_above_the_disk_limit_replay_as_released() {
 }
 
 fn replay_ends_of_reserve(are_disks_full: bool) -> u32 {
-    let mut scene = full_store(are_disks_full);
-    fill(&mut scene, false, "SET celery-task-meta-#n <3000>");
+    let mut scene = full_store(Level::FOUR, are_disks_full);
+    fill(&mut scene, PRODUCER, "SET celery-task-meta-#n <3000>");
     scene.check("EVAL `return redis.call('del', unpack(redis.call('keys', 'celery*')))` 0", ":");
-    fill(&mut scene, true, "RPUSH queue <3000>");
+    fill(&mut scene, CONSUMER, "RPUSH queue <3000>");
     fill(
         &mut scene,
-        false,
+        PRODUCER,
         "EVAL `redis.call('lpop', 'queue') redis.call('rpush', 'done', ARGV[1])` 0 <21000>",
     );
 
@@ -153,7 +109,7 @@ fn replay_ends_of_reserve(are_disks_full: bool) -> u32 {
         "SETRANGE leap 2700000 x",
         "EVAL `for i = 1, 135 do redis.call('set', i, ARGV[1]) end` 0 <20000>",
     ] {
-        let shown = send(&mut scene, false, leap);
+        let shown = send(&mut scene, PRODUCER, leap);
         assert!(is_refusal(&shown), "{leap:.80} gave {shown}");
     }
     scene.digest()

@@ -1,7 +1,8 @@
 //! Replay tests. Replaying a log must reproduce the results that its clients originally got. So these tests generate
 //! logs from fixed seeds, and require the same results and states as in the release that froze the log's feature level.
 //!
-//! Level 1 was frozen by commit 4eba479, level 2 by bbccc67a, level 3 by 70417d92, and level 4 by version 0.4.0.
+//! Level 1 was frozen by commit 4eba479, level 2 by bbccc67a, level 3 by 70417d92, level 4 by version 0.4.0, and level 5
+//! by version 0.5.0.
 //!
 //! The logs contain every data command, directly and in scripts, with valid and invalid arguments. The logs in this
 //! file cover strings and keys, and the `level_…` modules cover the rest. Each test records a transcript of the
@@ -13,10 +14,12 @@ mod command_lists;
 mod generator;
 mod groups;
 mod independence;
+mod level_five;
 mod level_four;
 mod level_three;
 mod level_two;
 mod numbers;
+mod reserve;
 mod stray;
 mod transcript;
 mod twin;
@@ -143,4 +146,16 @@ fn strings_of_one_group_replay_as_released_at_level_four() {
 fn strings_of_one_of_several_groups_replay_as_released_at_level_four() {
     let machine = at_level(Level::FOUR, one_of_several());
     assert_eq!(replay(machine, 17, 2000, Generator::entry), 0x4553_a637, "seed 17");
+}
+
+#[test]
+fn strings_of_one_group_replay_as_released_at_level_five() {
+    let machine = at_level(Level::FIVE, KvMachine::default());
+    assert_eq!(replay(machine, 18, 4000, Generator::entry), 0xdd64_c5fd, "seed 18");
+}
+
+#[test]
+fn strings_of_one_of_several_groups_replay_as_released_at_level_five() {
+    let machine = at_level(Level::FIVE, one_of_several());
+    assert_eq!(replay(machine, 19, 2000, Generator::entry), 0x4c90_7535, "seed 19");
 }

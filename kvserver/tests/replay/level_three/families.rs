@@ -28,7 +28,11 @@ pub(crate) struct Family {
     steps: usize,
 }
 
-const fn family(name: &'static str, steps: usize, known: &'static [&'static str]) -> Family {
+pub(crate) const fn family(
+    name: &'static str,
+    steps: usize,
+    known: &'static [&'static str],
+) -> Family {
     Family { name, vocabulary: Vocabulary { known, refused: LATER }, steps }
 }
 
@@ -56,12 +60,12 @@ pub(crate) const FAMILIES: [Family; 20] = [
 ];
 
 fn replay(name: &str) -> u32 {
-    replay_at(Level::THREE, name)
+    let family = FAMILIES.iter().find(|family| family.name == name).unwrap();
+    replay_at(Level::THREE, family)
 }
 
-/// Applies the log of the family with this `name`, and returns its digest.
-pub(crate) fn replay_at(level: Level, name: &str) -> u32 {
-    let family = FAMILIES.iter().find(|family| family.name == name).unwrap();
+/// Applies the log of `family`, and returns its digest.
+pub(crate) fn replay_at(level: Level, family: &Family) -> u32 {
     let mut scene = Scene::seeded(level, SEED, family.vocabulary);
     let mut last = Bytes::default();
     for _ in 0..family.steps {

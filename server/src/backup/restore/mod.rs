@@ -28,6 +28,8 @@ mod clock_steps;
 mod clock_warnings;
 mod first_node;
 #[cfg(test)]
+mod level_five;
+#[cfg(test)]
 mod level_four;
 #[cfg(test)]
 mod level_three;

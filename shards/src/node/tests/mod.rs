@@ -5,6 +5,7 @@ mod collections;
 mod digest;
 mod expiry;
 mod lanes;
+mod level_five;
 mod level_four;
 mod level_one;
 mod level_three;
