@@ -9,7 +9,7 @@ use crate::{RECORD, file, oarlock};
 
 /// The folders with the recorded command lines of the releases. The list in each folder has only
 /// the items that this release added.
-const RELEASES: [&str; 5] = ["0.1.0", "0.1.0-second", "0.2.0", "0.3.0", "0.4.0"];
+const RELEASES: [&str; 6] = ["0.1.0", "0.1.0-second", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 /// Collects the items that `--help` shows for `subcommand` and for its own subcommands. Examples of
 /// items are `member add`, `member add <ID=…>`, `member add --addr`,

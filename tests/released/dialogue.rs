@@ -192,22 +192,38 @@ fn a_new_cluster_answers_as_0_4_0_did() {
 }
 
 #[test]
-fn a_gateway_replies_as_in_0_4_0() {
+fn a_new_cluster_answers_as_0_5_0_did() {
+    hold_with_new_cluster("0.5.0/answers.txt");
+}
+
+/// Runs the dialogue `name` against a gateway with these `flags`, in front of a new node.
+#[track_caller]
+fn hold_with_new_gateway(name: &str, flags: &[&str]) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let cluster = Cluster::start_nodes(&dir.path().join("cluster"), 1);
     let node = format!("127.0.0.1:{}", cluster.first_port);
     let addr = free_addr();
 
     let mut command = Program::new(oarlock()).command();
-    command.args(["gateway", "--name", "web-1", "--join", &node]);
+    command.args(["gateway", "--name", "web-1", "--join", &node]).args(flags);
     command.args(["--client-addr", &addr.to_string()]);
     let mut gateway =
         Process::start(&mut command, dir.path().join("gateway.log")).expect("the program starts");
     wait_for("the gateway listens", || TcpStream::connect(addr).ok());
 
-    hold_with_variables(&file("0.4.0/gateway.txt"), Some(addr.port()), &[("CLUSTER", &node)]);
+    hold_with_variables(&file(name), Some(addr.port()), &[("CLUSTER", &node)]);
     assert!(gateway.terminate().success(), "{}", gateway.log().text());
     cluster.stop();
+}
+
+#[test]
+fn a_gateway_replies_as_in_0_4_0() {
+    hold_with_new_gateway("0.4.0/gateway.txt", &[]);
+}
+
+#[test]
+fn a_gateway_splits_commands_as_in_0_5_0() {
+    hold_with_new_gateway("0.5.0/gateway.txt", &["--split-writes"]);
 }
 
 #[test]
@@ -228,6 +244,11 @@ fn the_tools_print_and_exit_as_in_0_3_0() {
 #[test]
 fn the_tools_print_and_exit_as_in_0_4_0() {
     hold_with_new_cluster("0.4.0/tools.txt");
+}
+
+#[test]
+fn the_tools_print_and_exit_as_in_0_5_0() {
+    hold_with_new_cluster("0.5.0/tools.txt");
 }
 
 #[test]

@@ -139,6 +139,21 @@ fn a_slot_move_that_0_4_0_began_under_maxmemory_finishes_without_eviction() {
     check("0.4.0/shares", "0.4.0/shares.txt");
 }
 
+#[test]
+fn stream_deletions_and_claims_of_0_5_0_open_intact() {
+    check("0.5.0/streams", "0.5.0/streams.txt");
+}
+
+#[test]
+fn a_full_store_of_0_5_0_replays_each_rank_of_its_reserve_to_the_byte() {
+    check_nodes("0.5.0/ranks", "0.5.0/ranks.txt", 1);
+}
+
+#[test]
+fn fenced_nodes_of_0_5_0_serve_their_data_and_refuse_writes() {
+    check("0.5.0/promoted", "0.5.0/fenced.txt");
+}
+
 /// Restores the log archive that version 0.3.0 wrote, and replays the recorded requests in the file
 /// `contents` against the new node. `moment` names a file that contains the time to restore to,
 /// which is passed to `--until`.
@@ -170,10 +185,10 @@ fn the_archive_of_0_3_0_is_restored_to_its_end() {
     check_restored(None, "0.3.0/archive-end.txt");
 }
 
-/// Like [`check_restored`], for the bucket of 0.4.0.
-fn check_restored_from_bucket(moment: Option<&str>, contents: &str) {
+/// Like [`check_restored`], for the bucket in the archive `name`.
+fn check_restored_from_bucket(name: &str, moment: Option<&str>, contents: &str) {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let unpacked = unpack("0.4.0/bucket", dir.path());
+    let unpacked = unpack(name, dir.path());
     let server = BucketServer::start(&unpacked.join("objects"));
     let until = moment.map(|name| fs::read_to_string(unpacked.join(name)).expect("the file"));
 
@@ -187,17 +202,22 @@ fn check_restored_from_bucket(moment: Option<&str>, contents: &str) {
 
 #[test]
 fn the_bucket_of_0_4_0_is_restored_to_a_time() {
-    check_restored_from_bucket(Some("time"), "0.4.0/bucket-time.txt");
+    check_restored_from_bucket("0.4.0/bucket", Some("time"), "0.4.0/bucket-time.txt");
 }
 
 #[test]
 fn the_bucket_of_0_4_0_is_restored_to_an_entry() {
-    check_restored_from_bucket(Some("entry"), "0.4.0/bucket-entry.txt");
+    check_restored_from_bucket("0.4.0/bucket", Some("entry"), "0.4.0/bucket-entry.txt");
 }
 
 #[test]
 fn the_bucket_of_0_4_0_is_restored_to_its_end() {
-    check_restored_from_bucket(None, "0.4.0/bucket-end.txt");
+    check_restored_from_bucket("0.4.0/bucket", None, "0.4.0/bucket-end.txt");
+}
+
+#[test]
+fn the_bucket_of_0_5_0_is_restored_with_its_owner_and_promotion_marker() {
+    check_restored_from_bucket("0.5.0/promoted", None, "0.5.0/promoted.txt");
 }
 
 #[test]
