@@ -105,6 +105,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let connector = args.access.connector()?;
     let mut file = ClusterFile::open_or_create(&args.dir, args.nodes)?;
     let _lock = lock_directory(&args.dir)?;
+    if file.founded {
+        remark(format_args!("restarting the cluster in {} with its data", args.dir.display()));
+    }
     let first_address = format!("127.0.0.1:{}/127.0.0.1:{}", args.peer_port, args.client_port);
     lost_directories::replace(&args.dir, &mut file, &first_address)?;
 
@@ -134,7 +137,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         cluster.start_node(&args.dir, member, &members, &file)?;
     }
 
-    let stopped = cluster.wait_for_leader(&stop_requests)?;
+    let stopped = cluster.wait_for_leader(&stop_requests, file.founded)?;
     if !stopped {
         if !file.founded {
             file.founded = true;
@@ -369,11 +372,15 @@ impl Cluster {
 
     /// Waits until a node leads, and returns whether a stop request interrupted the wait. A node
     /// that fails to start is reported; the others continue as long as they are a majority.
-    fn wait_for_leader(&mut self, stop_requests: &Receiver<()>) -> anyhow::Result<bool> {
+    fn wait_for_leader(
+        &mut self,
+        stop_requests: &Receiver<()>,
+        is_bootstrapped: bool,
+    ) -> anyhow::Result<bool> {
         let deadline = Instant::now() + STARTUP_TIMEOUT;
         let mut ended = Vec::new();
         while self.leader.is_none() {
-            for message in self.just_ended()? {
+            for message in self.just_ended(is_bootstrapped)? {
                 say(&message);
                 ended.push(message);
             }
@@ -381,7 +388,8 @@ impl Cluster {
             let running = self.nodes.iter().filter(|node| node.is_running()).count();
             ensure!(
                 running > self.nodes.len() / 2,
-                "too few nodes started to elect a leader\n{}",
+                "too few nodes started to elect a leader\n{}\n\
+                 If another program uses these ports, choose others with --client-port and --peer-port.",
                 ended.join("\n")
             );
 
@@ -400,12 +408,13 @@ impl Cluster {
     }
 
     /// A message for each node that has ended since the last call: why it ended, and how to restart
-    /// it.
-    fn just_ended(&mut self) -> anyhow::Result<Vec<String>> {
+    /// it. Until the cluster has been bootstrapped, a node without a directory has merely failed to
+    /// start, and has lost nothing.
+    fn just_ended(&mut self, is_bootstrapped: bool) -> anyhow::Result<Vec<String>> {
         let mut messages = Vec::new();
         for node in &mut self.nodes {
             if let Some(status) = node.just_ended()? {
-                let next = if node.has_no_directory() {
+                let next = if is_bootstrapped && node.has_no_directory() {
                     "its directory is gone: stop this and run it again, and a new node takes its place"
                         .to_owned()
                 } else {
@@ -460,7 +469,7 @@ impl Cluster {
     /// Reports new leaders and ended nodes, until a stop request comes or no node is left.
     fn monitor(&mut self, stop_requests: &Receiver<()>) -> anyhow::Result<()> {
         while stop_requests.recv_timeout(POLL_INTERVAL).is_err() {
-            for message in self.just_ended()? {
+            for message in self.just_ended(true)? {
                 say(message);
             }
             if !self.nodes.iter().any(NodeProcess::is_running) {

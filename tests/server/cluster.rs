@@ -190,6 +190,8 @@ fn a_new_cluster_does_not_mistake_another_cluster_on_its_ports_for_itself() {
         run_err(&["cluster", "--dir", &other, "--client-port", &clients, "--peer-port", &peers]);
     assert!(error.contains("too few nodes started"), "{error}");
     assert!(error.contains("cannot listen on 127.0.0.1:"), "{error}");
+    assert!(error.contains("with --client-port and --peer-port"), "{error}");
+    assert!(!error.contains("directory is gone"), "{error}");
     let () = connect(ports[0], 1).set("k", "v").expect("the first goes on");
     stop(cluster);
 }
