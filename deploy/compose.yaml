@@ -7,7 +7,7 @@
 name: oarlock
 
 x-image: &image
-  image: oarlock:0.4.0
+  image: oarlock:0.5.0
   # The image is built here, and is in no registry.
   pull_policy: never
   restart: on-failure

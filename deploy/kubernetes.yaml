@@ -106,7 +106,7 @@ spec:
                   app.kubernetes.io/name: oarlock
       initContainers:
         - name: restore
-          image: "oarlock:0.4.0"
+          image: "oarlock:0.5.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           resources:
@@ -140,7 +140,7 @@ spec:
               done
       containers:
         - name: oarlock
-          image: "oarlock:0.4.0"
+          image: "oarlock:0.5.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           resources:
