@@ -26,6 +26,8 @@ const SOCKET: &str = "mr-socket";
 /// panic of any process. Both are in the parent of the processes' working directory.
 const LOG: &str = "output";
 const PANIC: &str = "panic";
+/// If this variable is set, a check keeps its folder, so that a student can read the job's files.
+const KEEP_FILES: &str = "OARLOCK_KEEP_FILES";
 /// How much of a line a message quotes.
 const QUOTED_CHARACTERS_MAX: usize = 100;
 
@@ -162,6 +164,14 @@ impl Drop for Check {
         let beginning = format!("\nrunning 1 test\ntest {} ... ", self.programs.test);
         let log = String::from_utf8_lossy(&log).replace(&beginning, "");
         log.lines().for_each(|line| println!("{line}"));
+
+        if env::var_os(KEEP_FILES).is_some() {
+            println!("The job's input and output files are in {}", self.folder.display());
+            return;
+        }
+        if thread::panicking() {
+            println!("To keep the job's files, run the test again with {KEEP_FILES}=1.");
+        }
         _ = self.folder.parent().map(fs::remove_dir_all);
     }
 }

@@ -80,6 +80,27 @@ fn output_that_is_written_in_place_is_found() {
     Test { name, runs_alone: false, body: crash_in_output_1 }.run_in_processes::<WritesInPlace>();
 }
 
+#[test]
+fn a_failed_job_keeps_its_files_only_on_request() {
+    for keeps_files in [false, true] {
+        let temporary = tempfile::tempdir().unwrap();
+        let mut command = Command::new(env::current_exe().unwrap());
+        command.args(["--exact", "output_that_is_written_in_place_is_found", "--nocapture"]);
+        command.env("TMPDIR", temporary.path()).env_remove("OARLOCK_KEEP_FILES");
+        command.envs(keeps_files.then_some(("OARLOCK_KEEP_FILES", "1")));
+        let printed = String::from_utf8(command.output().unwrap().stdout).unwrap();
+
+        let folder = printed.lines().find_map(|line| line.split_once(" files are in "));
+        assert_eq!(
+            folder.is_some_and(|(_, path)| Path::new(path).is_dir()),
+            keeps_files,
+            "{printed}"
+        );
+        assert_eq!(printed.contains("with OARLOCK_KEEP_FILES=1"), !keeps_files, "{printed}");
+        assert_eq!(temporary.path().read_dir().unwrap().count(), usize::from(keeps_files));
+    }
+}
+
 /// Serializes the tests that switch on a mistake or keep the records of runs in memory. Only one
 /// mistake can be active at a time. Also, the memory that one test frees would hide a leak from a
 /// test that measures the heap.
