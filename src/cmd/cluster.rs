@@ -389,7 +389,8 @@ impl Cluster {
             ensure!(
                 running > self.nodes.len() / 2,
                 "too few nodes started to elect a leader\n{}\n\
-                 If another program uses these ports, choose others with --client-port and --peer-port.",
+                 If a port is in use, choose others with --client-port and --peer-port, and with any other port flag that \
+                 you have given.",
                 ended.join("\n")
             );
 
