@@ -1,15 +1,17 @@
-//! A read-only stand-in for an S3 server, which serves the objects that a release has written.
+//! A stand-in for an S3 server, which serves the objects that a release has written.
 //!
-//! It implements `GetObject` and `ListObjectsV2` without pagination, and checks no signature. These tests are about the
-//! format of the objects; `tests/server/buckets` tests the protocol against real servers.
+//! It implements `GetObject`, `PutObject` and `ListObjectsV2` without pagination, and checks no signature. New objects
+//! are kept only in memory. These tests are about the format of the objects; `tests/server/buckets` tests the protocol
+//! against real servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tempfile::TempDir;
 
 /// The contents of the objects, by key.
@@ -29,7 +31,7 @@ impl BucketServer {
     pub(crate) fn start(dir: &Path) -> Self {
         let mut objects = Objects::new();
         read_objects(dir, "", &mut objects);
-        let objects = Arc::new(objects);
+        let objects = Arc::new(Mutex::new(objects));
 
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let endpoint = format!("http://{}", listener.local_addr().expect("a bound socket"));
@@ -61,24 +63,42 @@ fn read_objects(dir: &Path, prefix: &str, objects: &mut Objects) {
 }
 
 /// Replies to one request, and tells the client to close the connection.
-fn serve(mut stream: &TcpStream, objects: &Objects) -> io::Result<()> {
-    let lines = BufReader::new(stream).lines().map_while(Result::ok);
+fn serve(mut stream: &TcpStream, objects: &Mutex<Objects>) -> io::Result<()> {
+    let mut reader = BufReader::new(stream);
+    let lines = reader.by_ref().lines().map_while(Result::ok);
     let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
-    let target = head.first().and_then(|line| line.strip_prefix("GET /")?.split(' ').next());
+    let target_of = |method| head.first()?.strip_prefix(method)?.split(' ').next();
 
-    let (status, body) = match target {
-        Some(target) => get(target, objects),
-        None => ("403 Forbidden", error("AccessDenied")),
+    let (status, body) = if let Some(target) = target_of("GET /") {
+        get(target, &objects.lock())
+    } else if let Some(target) = target_of("PUT /") {
+        let mut bytes = vec![0; content_length(&head)];
+        reader.read_exact(&mut bytes)?;
+        objects.lock().insert(key_and_query(target).0, bytes);
+        ("200 OK", Vec::new())
+    } else {
+        ("403 Forbidden", error("AccessDenied"))
     };
     let headers = format!("Content-Length: {}\r\nConnection: close", body.len());
     stream
         .write_all(&[format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n").into_bytes(), body].concat())
 }
 
-/// The status and the body for a `target` of the form `BUCKET/KEY?QUERY`. An empty key asks for a listing.
-fn get(target: &str, objects: &Objects) -> (&'static str, Vec<u8>) {
+fn content_length(head: &[String]) -> usize {
+    let mut headers = head.iter().filter_map(|line| line.split_once(": "));
+    let header = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
+    header.expect("a PUT states its length").1.parse().expect("a number")
+}
+
+/// Splits a `target` of the form `BUCKET/KEY?QUERY`.
+fn key_and_query(target: &str) -> (String, &str) {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let key = percent_decode(path.split_once('/').map_or("", |(_bucket, key)| key));
+    (percent_decode(path.split_once('/').map_or("", |(_bucket, key)| key)), query)
+}
+
+/// The status and the body for a `target`. An empty key asks for a listing.
+fn get(target: &str, objects: &Objects) -> (&'static str, Vec<u8>) {
+    let (key, query) = key_and_query(target);
     if key.is_empty() {
         return ("200 OK", list(query, objects).into_bytes());
     }

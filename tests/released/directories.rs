@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use oarlock_processes::{Log, Process, Program, cluster_args, wait_for};
+use oarlock_processes::{Addrs, Log, Process, Program, Serve, cluster_args, free_addr, wait_for};
 
 use crate::bucket::BucketServer;
 use crate::program::{Cluster, Turn, three_ports};
@@ -216,8 +216,61 @@ fn the_bucket_of_0_4_0_is_restored_to_its_end() {
 }
 
 #[test]
-fn the_bucket_of_0_5_0_is_restored_with_its_owner_and_promotion_marker() {
+fn the_bucket_of_0_5_0_is_restored_to_its_end() {
     check_restored_from_bucket("0.5.0/promoted", None, "0.5.0/promoted.txt");
+}
+
+/// The id of the cluster in `0.5.0/promoted`.
+const PROMOTED_CLUSTER_ID: u64 = 3_153_919_023_514_268;
+
+#[test]
+fn a_node_fences_itself_when_it_finds_the_promotion_marker_of_0_5_0() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let unpacked = unpack("0.5.0/promoted", dir.path());
+    let server = BucketServer::start(&unpacked.join("objects"));
+    let copy = unpacked.join("node-1/FENCED");
+    let released = fs::read_to_string(&copy).expect("the stored copy of the marker");
+    fs::remove_file(&copy).expect("the file can be removed");
+
+    let _turn = Turn::take();
+    let serve = Serve::new(1, &unpacked.join("node-1"), Addrs::free())
+        .peers(3, |_| free_addr())
+        .flag("--cluster-id", PROMOTED_CLUSTER_ID)
+        .flags(["--backup-dir", "s3://shop/site"])
+        .flags(["--s3-endpoint", &server.endpoint, "--s3-keys-file", &server.keys_file]);
+    let mut command = serve.command(Program::new(crate::oarlock()).command());
+    let _node = Process::start(&mut command, dir.path().join("log")).expect("the program starts");
+
+    assert_eq!(wait_for("the node is fenced", || fs::read_to_string(&copy).ok()), released);
+}
+
+#[test]
+fn the_owner_object_of_0_5_0_identifies_its_cluster() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let unpacked = unpack("0.5.0/promoted", dir.path());
+    // A backup would identify the owner too.
+    let backups = format!("objects/site/cluster-{PROMOTED_CLUSTER_ID}/backups");
+    fs::remove_dir_all(unpacked.join(backups)).expect("the stored backups");
+    let server = BucketServer::start(&unpacked.join("objects"));
+    let back_up = |dir: &Path| {
+        let cluster = Cluster::start(dir);
+        let addr = format!("127.0.0.1:{}", cluster.first_port);
+        let mut args = vec!["backup", "s3://shop/site", "--addr", &addr];
+        args.extend(["--s3-endpoint", &server.endpoint, "--s3-keys-file", &server.keys_file]);
+        let output = Program::new(crate::oarlock()).run(&args).expect("the program starts");
+        cluster.stop();
+        output
+    };
+
+    let other = dir.path().join("other");
+    fs::create_dir(&other).expect("a new directory");
+    let file = format!(r#"{{"version": 1, "cluster_id": {PROMOTED_CLUSTER_ID}, "nodes": 3}}"#);
+    fs::write(other.join("cluster.json"), file).expect("the file can be written");
+    let error = String::from_utf8(back_up(&other).stderr).expect("text");
+    assert!(error.contains("a different cluster with the same id"), "{error}");
+
+    let output = back_up(&unpacked);
+    assert!(output.status.success(), "{output:?}");
 }
 
 #[test]

@@ -112,6 +112,36 @@ fn deletions_and_claims_in_a_long_stream_replay_as_released() {
     assert_eq!(scene.digest(), 0x60cd_5255);
 }
 
+/// Each `CLAIM` adds only some of the pending entries to the idle index. The snapshots show how far it has come.
+#[test]
+fn the_gradual_construction_of_idle_indexes_replays_as_released() {
+    let mut scene = Scene::at(Level::FIVE);
+    for key in ["mail", "audit"] {
+        let add = "for n = 1, 3000 do redis.call('xadd', KEYS[1], n, 'job', n) end return 1";
+        scene.check(&format!("EVAL `{add}` 1 {key}"), ":1");
+        scene.check(&format!("XGROUP CREATE {key} workers 0"), "+OK");
+        scene.check(&format!("XREADGROUP GROUP workers ann STREAMS {key} >"), "*3000");
+    }
+    let claim = |scene: &mut Scene, streams: &str| {
+        scene.check(
+            &format!("XREADGROUP GROUP workers bo COUNT 2 CLAIM 0 STREAMS {streams}"),
+            "job",
+        );
+        scene.store.restart();
+    };
+    claim(&mut scene, "mail audit > >");
+    claim(&mut scene, "mail >");
+
+    // A full store does not extend the index.
+    scene.check("CONFIG SET maxmemory 1", "+OK");
+    claim(&mut scene, "mail >");
+    scene.check("CONFIG SET maxmemory 0", "+OK");
+    for _ in 0..3 {
+        claim(&mut scene, "mail >");
+    }
+    assert_eq!(scene.digest(), 0xbda7_4be3);
+}
+
 /// Each kind of client uses up its part of the reserve, in the order of their ranks.
 fn replay_ranks_of_reserve(are_disks_full: bool) -> u32 {
     let mut scene = full_store(Level::FIVE, are_disks_full);

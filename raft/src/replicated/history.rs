@@ -71,7 +71,27 @@ fn index_in_marker(entry: &Entry) -> Option<Index> {
 
 #[cfg(test)]
 mod tests {
+    use oarlock_storage::StorageId;
+
     use super::*;
+    use crate::configuration::Bootstrap;
+    use crate::types::PeerId;
+
+    #[test]
+    fn a_fork_marker_has_the_bytes_of_release_0_5_0() {
+        let marker = fork_marker(EntryId::new(9, 3), 0x0105);
+        assert_eq!(*marker.data, *b"OARFORK1\x05\x01\0\0\0\0\0\0");
+    }
+
+    /// The databases of users have stored this id since release 0.5.0.
+    #[test]
+    fn the_history_id_is_the_number_of_the_completed_bootstrap() {
+        let id_in = |bootstrap| {
+            history_id_in(&Configuration::of_voters([PeerId(1)]).with_bootstrap(bootstrap).encode())
+        };
+        let begun = Bootstrap::begun(StorageId(77));
+        assert_eq!([id_in(begun), id_in(begun.done())], [None, Some(77)]);
+    }
 
     #[test]
     fn a_fork_marker_is_ignored_once_the_peer_has_seen_a_later_term() {

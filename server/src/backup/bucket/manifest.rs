@@ -128,3 +128,16 @@ impl Manifest {
         self.chunks().map(|chunk| chunk.bytes).sum()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_optional_fields_have_the_names_of_release_0_5_0() {
+        let json = br#"{"format":1,"groups":{},"has_archive":true,"may_be_foreign":true}"#;
+        let manifest = Manifest::parse(json).ok().unwrap();
+        assert!(manifest.has_archive && manifest.may_be_foreign);
+        assert_eq!(serde_json::to_vec(&manifest).unwrap(), json);
+    }
+}

@@ -283,6 +283,16 @@ mod tests {
     }
 
     #[test]
+    fn the_owner_marker_of_release_0_5_0_is_recognised() {
+        let dir = tempfile::tempdir().unwrap();
+        let directory = BackupDirectory { dir: dir.path().to_owned(), cluster_id: 17 };
+        add_backup(&directory, 100);
+        fs::write(dir.path().join(".owner-17-4200"), "").unwrap();
+        assert!(directory.claim(Some(4201)).is_err());
+        assert!(directory.claim(Some(4200)).unwrap());
+    }
+
+    #[test]
     fn backups_without_an_archive_are_protected_too() {
         let dir = tempfile::tempdir().unwrap();
         let directory = BackupDirectory { dir: dir.path().to_owned(), cluster_id: 7 };

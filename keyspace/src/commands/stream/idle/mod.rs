@@ -13,6 +13,9 @@
 //!
 //! Deleting or trimming an entry does not visit the groups, and therefore leaves a *stale* key. The first `CLAIM` that
 //! passes a stale key removes it. The id itself stays pending.
+//!
+//! The index and the watermark are replicated state. The constants that pace the construction therefore belong to
+//! feature level 5, and a change to one of them needs a field in `Rules`.
 
 use std::collections::BinaryHeap;
 use std::ops::{Range, RangeInclusive};
