@@ -280,6 +280,12 @@ fn the_runs_that_have_found_bugs_pass() {
              permissions,restores,transactions,gateways,groups,limited-replicas,more-nodes,only-gateways,\
              overlapping-faults,slow-client-links",
         ),
+        (
+            515_146_905,
+            "full-store,group-changes,idle-waiters,jobs,large-messages,late-writes,lock-renewal,long-scripts,messages,\
+             new-channels,restores,users,confirm-by-next-command,groups,overlapping-faults,small-socket-buffers,\
+             wrong-clock-at-start",
+        ),
     ];
     for (seed, features) in runs {
         run_passing_seeds(seed..seed + 1, with_features(features));

@@ -186,12 +186,21 @@ impl UserCheck {
         self.has_tried(parser) && self.read_error.is_none()
     }
 
-    /// Handles the store's `answers` to this client's commands. If the commands have changed users,
+    /// Handles the store's `result` for this client's commands. If the commands may have changed users,
     /// or the store has denied one of them, this node's copy of the ACL may be stale. The copy is
     /// then marked, so that no later command at this node is checked against it.
-    pub(super) fn on_answered(&mut self, front: &FrontEnd, answers: &[Answer]) {
+    ///
+    /// A change that the store has postponed or refused must not mark the copy. That happens while
+    /// group 1 runs a slow command, so the reads of the ACL would block the other groups' clients too.
+    pub(super) fn on_result(&mut self, front: &FrontEnd, result: Result<&[Answer], &ExecuteError>) {
+        // A change of users is the last command of its request, because later commands wait for it.
+        let may_have_changed = self.changes_users
+            && match result {
+                Ok(answers) => !answers.last().is_some_and(Answer::is_postponed),
+                Err(error) => error.may_have_taken_effect(),
+            };
         let is_denial = |answer: &Answer| matches!(answer, Answer::Error(it) if it.is_denial());
-        if self.changes_users || answers.iter().any(is_denial) {
+        if may_have_changed || result.unwrap_or_default().iter().any(is_denial) {
             front.users.doubt();
             self.read_up_to = None;
         }

@@ -361,7 +361,7 @@ impl CommandProcessor {
         if let Sent::Users(read) = sent {
             return self.on_users(read, result, out);
         }
-        self.users.on_answered(&self.front, answers);
+        self.users.on_result(&self.front, result);
         login::confirm_by(answers, &mut self.state);
         let result = result.map_err(|error| self.error_reply(error, &sent, needs_slot));
 

@@ -334,8 +334,12 @@ impl KnownUsers {
     }
 
     /// Records that the store may have an ACL change that this node has not applied.
-    pub(in crate::resp) fn doubt(&self) {
+    ///
+    /// The node catches up at once. If it waited for the next command, a slow command might have
+    /// begun in group 1 by then, and would delay the clients of all groups.
+    pub(in crate::resp) fn doubt(self: &Arc<Self>) {
         self.doubts.fetch_add(1, Ordering::AcqRel);
+        self.catch_up();
     }
 
     /// The operation that reads the ACL from the leader. Its answer goes to
@@ -421,7 +425,7 @@ impl KnownUsers {
     }
 
     /// Starts an asynchronous wait for this replica to catch up with the leader, unless one is in
-    /// progress.
+    /// progress. The wait is repeated if a new doubt has arisen meanwhile.
     fn catch_up(self: &Arc<Self>) {
         if std::mem::replace(&mut self.read.lock().is_catching_up, true) {
             return;
@@ -434,6 +438,9 @@ impl KnownUsers {
                 this.caught_up_after.store(doubts, Ordering::Release);
             }
             this.read.lock().is_catching_up = false;
+            if result.is_ok() && this.doubts.load(Ordering::Acquire) != doubts {
+                this.catch_up();
+            }
         }));
     }
 }

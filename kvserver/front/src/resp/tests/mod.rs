@@ -220,13 +220,13 @@ impl TestStore {
     /// Executes a request on the calling thread, unless the test has queued a failure.
     fn execute_now(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {
         let mut state = self.state.lock();
-        if let Some(error) = state.failures.pop_front() {
-            return Err(error);
-        }
         if std::mem::take(&mut state.needs_turn) {
             return Ok(
                 vec![oarlock_keyspace::Answer::Error(oarlock_keyspace::OpError::NeedsTurn)].into()
             );
+        }
+        if let Some(error) = state.failures.pop_front() {
+            return Err(error);
         }
         state.requests.push(ops.len());
 

@@ -178,3 +178,42 @@ fn a_lagging_follower_accepts_a_new_password_and_a_new_permission_at_once() {
     admin.beside().check_dialogue("ACL SETUSER app -get => +OK");
     admin.check_dialogue("GET k => -NOPERM User app has no permissions to run the 'get' command");
 }
+
+/// A read of the ACL waits while group 1 runs a slow command, so it must not be needed without a reason.
+#[virtual_time::test]
+fn only_a_change_of_users_that_may_have_taken_effect_makes_other_clients_read_the_acl() {
+    let unknown_result = ExecuteError::UnknownResult { id: None, term: 7 };
+    for (is_postponed, error, requests) in [
+        (false, ExecuteError::Busy, &[1][..]),
+        (true, ExecuteError::Busy, &[1]),
+        (false, unknown_result, &[1, 1]),
+    ] {
+        let mut admin = admin();
+        let mut other = admin.beside();
+        admin.store.state.lock().catching_up = Some(Vec::new());
+        admin.store.state.lock().needs_turn = is_postponed;
+        admin.fail_next(error.clone());
+        assert!(admin.send_lines("ACL SETUSER app on").starts_with('-'));
+
+        other.check_dialogue("GET k => $-1");
+        assert_eq!(other.requests(), requests, "{error:?}, postponed: {is_postponed}");
+    }
+}
+
+#[virtual_time::test]
+fn a_node_catches_up_with_its_changes_of_users_without_waiting_for_a_command() {
+    let mut admin = admin();
+    let mut other = admin.beside();
+    admin.store.state.lock().catching_up = Some(Vec::new());
+    admin.check_dialogue("ACL SETUSER first on => +OK");
+    admin.check_dialogue("ACL SETUSER second on => +OK");
+
+    // The first catch-up began before the second change, so it does not cover that change.
+    let waiting = admin.store.state.lock().catching_up.take().unwrap();
+    assert_eq!(waiting.len(), 1);
+    waiting.into_iter().for_each(|done| done(Ok(())));
+
+    admin.requests();
+    other.check_dialogue("GET k => $-1");
+    assert_eq!(other.requests(), [1]);
+}
