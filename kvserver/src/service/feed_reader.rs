@@ -43,6 +43,7 @@ use oarlock_front_end::listeners::change_feed::{AGE_MAX, FeedBatch, HOLD};
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::Change;
 use oarlock_raft::{EntryId, Index, PeerId};
+use oarlock_rpc::End;
 use parking_lot::Mutex;
 
 use crate::service::feed_poll::FeedPoll;
@@ -126,8 +127,8 @@ pub(super) struct FeedReader {
     /// listeners. At a node this is the request timeout, but at least `POLL_TIMEOUT`. At a gateway it is
     /// `POLL_TIMEOUT`.
     wait_max: Duration,
-    /// Whether subscribers are disconnected after a minute without a reply from any replica. It is false at a gateway,
-    /// whose clients have no other address to try.
+    /// Whether subscribers are disconnected while a replica may still have their messages, for example after a minute
+    /// without a reply. It is false at a gateway, whose clients have no other address to try.
     disconnects_subscribers: bool,
     /// The listeners are called under this lock, so that they get the entries in order.
     state: Mutex<State>,
@@ -176,10 +177,9 @@ struct Reading {
 #[derive(Default)]
 struct Search {
     asked: BTreeSet<Source>,
-    /// Where to continue if events turn out to be lost. Some replicas may reply that they have already discarded events
-    /// after the cursor, and this is the highest index at which their feeds end. The cursor skips to this index if no
-    /// replica has the missing events.
-    short_feed_end: Option<Index>,
+    /// The replicas that have replied that they lack events after the cursor, and the index at which each one's feed
+    /// ends. The cursor skips to the highest of these if no replica has the missing events.
+    short_feeds: BTreeMap<Source, Index>,
 }
 
 impl State {
@@ -273,8 +273,12 @@ impl FeedReader {
 
     /// The remote replicas on whose connections a long message is in transfer.
     fn transferring_replicas(&self) -> Vec<Source> {
+        self.remote_replicas(|end| end.is_transferring())
+    }
+
+    fn remote_replicas(&self, is_wanted: fn(&dyn End) -> bool) -> Vec<Source> {
         let mut replicas = self.leader_cache.replicas();
-        replicas.retain(|(_, route)| matches!(route, Route::Peer(end) if end.is_transferring()));
+        replicas.retain(|(_, route)| matches!(route, Route::Peer(end) if is_wanted(&**end)));
         replicas.into_iter().map(|(id, _)| Source::Replica(id)).collect()
     }
 
@@ -467,6 +471,11 @@ impl FeedReader {
         let next = self.next_source(&asked, lacks_users);
         let is_remote = matches!(next, Some((_, Route::Peer(_))));
         let transferring = if is_remote { self.transferring_replicas() } else { Vec::new() };
+        let connected = if next.is_none() {
+            self.remote_replicas(|end| end.is_connected())
+        } else {
+            Vec::new()
+        };
 
         let mut state = self.state.lock();
         if state.is_receiving(&transferring) {
@@ -474,7 +483,7 @@ impl FeedReader {
         }
         let Some(reading) = state.open_reading() else { return false };
         let Some((source, route)) = next else {
-            self.end_search(reading);
+            self.end_search(reading, &connected);
             return false;
         };
         if reading.poll.is_some_and(|(asked, _)| asked == source) {
@@ -539,7 +548,7 @@ impl FeedReader {
         };
         if let Some(reading) = self.state.lock().open_reading() {
             reading.search.asked.insert(source);
-            reading.search.short_feed_end = reading.search.short_feed_end.max(short_feed_end);
+            reading.search.short_feeds.extend(short_feed_end.map(|end| (source, end)));
         }
         PollOutcome::Part
     }
@@ -547,8 +556,19 @@ impl FeedReader {
     /// Called when every replica has been polled without success. If some replica has replied, but had already
     /// discarded the events right after the cursor, those events are lost. The cursor then skips to the end of that
     /// replica's feed, and the listeners are told that they have missed events.
-    fn end_search(&self, reading: &mut Reading) {
-        let Search { short_feed_end, .. } = mem::take(&mut reading.search);
+    ///
+    /// A `connected` replica that has not replied may only be behind a congested link, and may still have the events.
+    /// A gateway therefore searches again, until that replica must have discarded them too. A node does not wait,
+    /// because its subscribers can move to another node.
+    fn end_search(&self, reading: &mut Reading, connected: &[Source]) {
+        let Search { short_feeds, .. } = mem::take(&mut reading.search);
+        let may_find_events = connected.iter().any(|replica| !short_feeds.contains_key(replica))
+            && reading.silence.elapsed() < AGE_MAX;
+        if may_find_events && !self.disconnects_subscribers {
+            return;
+        }
+
+        let short_feed_end = short_feeds.into_values().max();
         if short_feed_end > reading.cursor {
             reading.cursor = short_feed_end;
             self.listeners
@@ -657,3 +677,6 @@ fn ask(
         _ => poll.ask(route, done),
     }
 }
+
+#[cfg(test)]
+mod tests;
