@@ -273,10 +273,10 @@ impl FeedReader {
 
     /// The remote replicas on whose connections a long message is in transfer.
     fn transferring_replicas(&self) -> Vec<Source> {
-        self.remote_replicas(|end| end.is_transferring())
+        self.remote_replicas(End::is_transferring)
     }
 
-    fn remote_replicas(&self, is_wanted: fn(&dyn End) -> bool) -> Vec<Source> {
+    fn remote_replicas(&self, is_wanted: fn(&(dyn End + 'static)) -> bool) -> Vec<Source> {
         let mut replicas = self.leader_cache.replicas();
         replicas.retain(|(_, route)| matches!(route, Route::Peer(end) if is_wanted(&**end)));
         replicas.into_iter().map(|(id, _)| Source::Replica(id)).collect()
@@ -471,11 +471,8 @@ impl FeedReader {
         let next = self.next_source(&asked, lacks_users);
         let is_remote = matches!(next, Some((_, Route::Peer(_))));
         let transferring = if is_remote { self.transferring_replicas() } else { Vec::new() };
-        let connected = if next.is_none() {
-            self.remote_replicas(|end| end.is_connected())
-        } else {
-            Vec::new()
-        };
+        let connected =
+            if next.is_none() { self.remote_replicas(End::is_connected) } else { Vec::new() };
 
         let mut state = self.state.lock();
         if state.is_receiving(&transferring) {

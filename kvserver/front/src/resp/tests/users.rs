@@ -209,9 +209,9 @@ fn a_node_catches_up_with_its_changes_of_users_without_waiting_for_a_command() {
     admin.check_dialogue("ACL SETUSER second on => +OK");
 
     // The first catch-up began before the second change, so it does not cover that change.
-    let waiting = admin.store.state.lock().catching_up.take().unwrap();
+    let mut waiting = admin.store.state.lock().catching_up.take().unwrap();
     assert_eq!(waiting.len(), 1);
-    waiting.into_iter().for_each(|done| done(Ok(())));
+    waiting.remove(0)(Ok(()));
 
     admin.requests();
     other.check_dialogue("GET k => $-1");
