@@ -25,9 +25,6 @@ const INLINE_BYTES_MAX: usize = 22;
 /// The memory of an allocation besides its bytes.
 const ALLOCATION_OVERHEAD_BYTES: u64 = 16;
 
-/// The memory of a shared byte string besides its bytes: the reference counts, and the header of one allocation.
-const SHARED_OVERHEAD_BYTES: u64 = 32;
-
 /// The memory of a growable byte string besides its bytes: the `Arc`, and the headers of two allocations.
 const GROWABLE_OVERHEAD_BYTES: u64 = 64;
 
@@ -52,8 +49,6 @@ enum Repr {
     /// Bytes that are very long or have spare capacity. They take two allocations, one for the `Arc` and one for the
     /// vector. Clones share the vector, so a long reply is not copied on its way to the client.
     Growable(Arc<Vec<u8>>),
-    /// Bytes of medium length that are going to be cloned. See [`Bytes::shared`].
-    Shared(Arc<[u8]>),
     InEntry {
         entry: Arc<Payload>,
         at: u32,
@@ -79,17 +74,6 @@ impl Repr {
 }
 
 impl Bytes {
-    /// A copy of `bytes` that is cheap to clone, whatever its length.
-    ///
-    /// The front end clones every argument once, because the store may return its command unexecuted. With an ordinary
-    /// copy, that clone takes a twentieth of the instructions of a pipelined `SET`.
-    #[doc(hidden)]
-    #[inline]
-    pub fn shared(bytes: &[u8]) -> Self {
-        let is_medium = (INLINE_BYTES_MAX + 1..SHARED_BYTES_MIN).contains(&bytes.len());
-        if is_medium { Self(Repr::Shared(bytes.into())) } else { bytes.into() }
-    }
-
     /// A byte string equal to `bytes`. If they are long and lie in `entry`, it points into the entry.
     pub(crate) fn in_entry(bytes: &[u8], entry: LogEntry<'_>) -> Self {
         if bytes.len() > INLINE_BYTES_MAX
@@ -118,7 +102,6 @@ impl Bytes {
         match &self.0 {
             Repr::Exact(bytes) => bytes.len() as u64 + ALLOCATION_OVERHEAD_BYTES,
             Repr::Growable(bytes) => bytes.capacity() as u64 + GROWABLE_OVERHEAD_BYTES,
-            Repr::Shared(bytes) => bytes.len() as u64 + SHARED_OVERHEAD_BYTES,
             Repr::Inline { .. } | Repr::InEntry { .. } => 0,
         }
     }
@@ -128,12 +111,12 @@ impl Bytes {
         if let Repr::InEntry { .. } = self.0 { self.to_vec().into() } else { self }
     }
 
-    /// The bytes as a vector. They are copied unless this byte string is the sole owner of a vector's allocation.
+    /// The bytes as a vector. They are copied unless this byte string is the sole owner of a heap allocation.
     pub fn into_vec(self) -> Vec<u8> {
         match self.0 {
             Repr::Exact(bytes) => bytes.into(),
             Repr::Growable(bytes) => Arc::unwrap_or_clone(bytes),
-            Repr::Inline { .. } | Repr::Shared(_) | Repr::InEntry { .. } => self.to_vec(),
+            Repr::Inline { .. } | Repr::InEntry { .. } => self.to_vec(),
         }
     }
 }
@@ -147,7 +130,6 @@ impl Deref for Bytes {
             Repr::Inline { len, bytes } => &bytes[..usize::from(*len)],
             Repr::Exact(bytes) => bytes,
             Repr::Growable(bytes) => bytes,
-            Repr::Shared(bytes) => bytes,
             Repr::InEntry { entry, at, len } => part_of(entry, *at, *len),
         }
     }

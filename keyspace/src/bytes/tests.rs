@@ -59,14 +59,3 @@ fn a_clone_shares_the_bytes_until_the_original_is_modified() {
     bytes.into_vec().fill(0);
     assert_eq!(*clone, long);
 }
-
-#[test]
-fn cloning_a_shared_byte_string_copies_no_heap_memory() {
-    for len in [INLINE_BYTES_MAX + 1, SHARED_BYTES_MIN - 1, SHARED_BYTES_MIN] {
-        let expected = vec![7; len];
-        let bytes = Bytes::shared(&expected);
-        let clone = bytes.clone();
-        assert_eq!(clone.as_ptr(), bytes.as_ptr(), "{len} bytes");
-        assert_eq!(clone.into_vec(), expected);
-    }
-}

@@ -463,7 +463,7 @@ impl Parser {
             return Err("expected CRLF behind a bulk string".into());
         }
 
-        partial.arguments.push(Bytes::shared(&unparsed[..len]));
+        partial.arguments.push(unparsed[..len].into());
         partial.missing -= 1;
         partial.next_len = None;
         self.at += len + CRLF.len();
