@@ -9,7 +9,7 @@
 use oarlock_keyspace::ClientFlags;
 use oarlock_keyspace::commands::{Arguments, CommandError, Flag};
 use oarlock_keyspace::users::{DEFAULT_USER, Denial, PasswordHash};
-use oarlock_keyspace::{Answer, Bytes};
+use oarlock_keyspace::{Answer, Bytes, Op};
 
 use super::in_flight::{UsersRead, error_reply};
 use super::pipelining::PipelineBuilder;
@@ -48,6 +48,8 @@ pub(super) struct UserCheck {
     read_error: Option<CommandError>,
     /// Whether the client has sent a command that changes users, and the store has not answered it.
     pub(super) changes_users: bool,
+    /// The position of the last operation that changes users in the request that is in flight.
+    sent_change: Option<usize>,
 }
 
 impl UserCheck {
@@ -186,6 +188,11 @@ impl UserCheck {
         self.has_tried(parser) && self.read_error.is_none()
     }
 
+    /// Called with the operations of each request that is sent to the store.
+    pub(super) fn on_sent(&mut self, ops: &[Op]) {
+        self.sent_change = ops.iter().rposition(acl::is_change_of_users);
+    }
+
     /// Handles the store's `result` for this client's commands. If the commands may have changed users,
     /// or the store has denied one of them, this node's copy of the ACL may be stale. The copy is
     /// then marked, so that no later command at this node is checked against it.
@@ -193,12 +200,13 @@ impl UserCheck {
     /// A change that the store has postponed or refused must not mark the copy. That happens while
     /// group 1 runs a slow command, so the reads of the ACL would block the other groups' clients too.
     pub(super) fn on_result(&mut self, front: &FrontEnd, result: Result<&[Answer], &ExecuteError>) {
-        // A change of users is the last command of its request, because later commands wait for it.
-        let may_have_changed = self.changes_users
-            && match result {
-                Ok(answers) => !answers.last().is_some_and(Answer::is_postponed),
-                Err(error) => error.may_have_taken_effect(),
-            };
+        let may_have_changed = self.sent_change.is_some_and(|position| match result {
+            // The results may end with the first operation that was postponed.
+            Ok(answers) => {
+                !answers.get(position).or(answers.last()).is_some_and(Answer::is_postponed)
+            }
+            Err(error) => error.may_have_taken_effect(),
+        });
         let is_denial = |answer: &Answer| matches!(answer, Answer::Error(it) if it.is_denial());
         if may_have_changed || result.unwrap_or_default().iter().any(is_denial) {
             front.users.doubt();

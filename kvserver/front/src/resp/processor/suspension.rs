@@ -295,6 +295,7 @@ impl CommandProcessor {
         }
         request.flags = self.state.flags(&self.front);
         self.subscribing.on_sent();
+        self.users.on_sent(&request.ops);
         self.fences.plan_after(&request.ops, &self.front, &mut self.state);
         let needs_slot = request.sharing == Sharing::Turn;
         self.activity = Activity::InFlight(InFlight { sent, needs_slot });

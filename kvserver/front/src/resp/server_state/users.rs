@@ -29,6 +29,9 @@ use crate::resp::parse::{ParseLimits, Parser};
 /// How long an ACL that was read from the leader counts as current.
 const READ_LIFETIME: Duration = Duration::from_secs(1);
 
+/// The maximum number of catch-ups in progress. It bounds their memory while the local replica is stalled.
+const CATCH_UPS_MAX: usize = 16;
+
 /// The command that reads the ACL.
 const READ_COMMAND: [&str; 2] = ["acl", "since"];
 
@@ -59,7 +62,8 @@ struct ReadUsers {
     users: Users,
     /// The last completed read, and when it completed.
     last: Option<(Read, Instant)>,
-    is_catching_up: bool,
+    /// For each catch-up in progress, the value of `doubts` at its start.
+    catch_ups: Vec<u64>,
     is_refreshing: bool,
 }
 
@@ -424,23 +428,26 @@ impl KnownUsers {
         self.store.settings_changes().max(self.read_changes.load(Ordering::Acquire))
     }
 
-    /// Starts an asynchronous wait for this replica to catch up with the leader, unless one is in
-    /// progress. The wait is repeated if a new doubt has arisen meanwhile.
+    /// Starts an asynchronous wait for this replica to catch up with the leader, unless one has
+    /// started since the latest doubt and is still in progress.
+    ///
+    /// The callback must not start another catch-up, because a store may call it under its own lock.
     fn catch_up(self: &Arc<Self>) {
-        if std::mem::replace(&mut self.read.lock().is_catching_up, true) {
+        let doubts = self.doubts.load(Ordering::Acquire);
+        let mut state = self.read.lock();
+        if state.catch_ups.contains(&doubts) || state.catch_ups.len() >= CATCH_UPS_MAX {
             return;
         }
-        let doubts = self.doubts.load(Ordering::Acquire);
+        state.catch_ups.push(doubts);
+        drop(state);
+
         let this = Arc::downgrade(self);
         self.store.catch_up(Box::new(move |result| {
             let Some(this) = this.upgrade() else { return };
             if result.is_ok() {
-                this.caught_up_after.store(doubts, Ordering::Release);
+                this.caught_up_after.fetch_max(doubts, Ordering::AcqRel);
             }
-            this.read.lock().is_catching_up = false;
-            if result.is_ok() && this.doubts.load(Ordering::Acquire) != doubts {
-                this.catch_up();
-            }
+            this.read.lock().catch_ups.retain(|it| *it != doubts);
         }));
     }
 }

@@ -201,6 +201,35 @@ fn only_a_change_of_users_that_may_have_taken_effect_makes_other_clients_read_th
 }
 
 #[virtual_time::test]
+fn a_queued_change_of_users_makes_other_clients_read_the_acl_only_after_its_exec() {
+    for (lines, requests) in [
+        ("MULTI\nACL SETUSER app on\nDISCARD\nGET k", &[1][..]),
+        ("SET other v\nMULTI\nACL SETUSER app on", &[1]),
+        ("MULTI\nACL SETUSER app on\nGET k\nEXEC", &[1, 1]),
+        ("SET other v\nMULTI\nacl deluser app\nEXEC", &[1, 1]),
+    ] {
+        let mut admin = admin();
+        let mut other = admin.beside();
+        admin.store.state.lock().catching_up = Some(Vec::new());
+        admin.send_lines(lines);
+
+        admin.requests();
+        other.check_dialogue("GET k => $-1");
+        assert_eq!(other.requests(), requests, "{lines}");
+    }
+}
+
+#[virtual_time::test]
+fn a_replica_that_does_not_catch_up_has_a_bounded_number_of_waits() {
+    let mut admin = admin();
+    admin.store.state.lock().catching_up = Some(Vec::new());
+    for _ in 0..100 {
+        admin.check_dialogue("ACL SETUSER app on => +OK");
+    }
+    assert_eq!(admin.store.state.lock().catching_up.as_ref().unwrap().len(), 16);
+}
+
+#[virtual_time::test]
 fn a_node_catches_up_with_its_changes_of_users_without_waiting_for_a_command() {
     let mut admin = admin();
     let mut other = admin.beside();
@@ -209,9 +238,12 @@ fn a_node_catches_up_with_its_changes_of_users_without_waiting_for_a_command() {
     admin.check_dialogue("ACL SETUSER second on => +OK");
 
     // The first catch-up began before the second change, so it does not cover that change.
-    let mut waiting = admin.store.state.lock().catching_up.take().unwrap();
-    assert_eq!(waiting.len(), 1);
-    waiting.remove(0)(Ok(()));
+    // A store may complete the catch-ups in any order, and while it holds a lock of its own.
+    let mut store = admin.store.state.lock();
+    let waiting = store.catching_up.take().unwrap();
+    assert_eq!(waiting.len(), 2);
+    waiting.into_iter().rev().for_each(|done| done(Ok(())));
+    drop(store);
 
     admin.requests();
     other.check_dialogue("GET k => $-1");

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use oarlock_keyspace::commands::{Flag, integer, quoted};
-use oarlock_keyspace::parse_integer;
 use oarlock_keyspace::users::{DEFAULT_USER, Selector, User};
+use oarlock_keyspace::{Op, parse_integer};
 
 use super::command::help;
 use super::prelude::*;
@@ -127,6 +127,14 @@ pub(in crate::resp) fn shows_users(command: &Command) -> bool {
 
 pub(in crate::resp) fn changes_users(command: &Command) -> bool {
     matches!(command.name, "acl|setuser" | "acl|deluser")
+}
+
+/// Whether `op` is the operation of a command that [changes users](changes_users).
+pub(in crate::resp) fn is_change_of_users(op: &Op) -> bool {
+    let Some([name, subcommand, ..]) = op.words() else { return false };
+    name.eq_ignore_ascii_case(b"acl")
+        && (subcommand.eq_ignore_ascii_case(b"setuser")
+            || subcommand.eq_ignore_ascii_case(b"deluser"))
 }
 
 /// `ACL WHOAMI`
