@@ -177,9 +177,12 @@ struct Reading {
 #[derive(Default)]
 struct Search {
     asked: BTreeSet<Source>,
-    /// The replicas that have replied that they lack events after the cursor, and the index at which each one's feed
-    /// ends. The cursor skips to the highest of these if no replica has the missing events.
-    short_feeds: BTreeMap<Source, Index>,
+    /// Those of them that have neither replied nor refused within `POLL_TIMEOUT`.
+    timed_out: BTreeSet<Source>,
+    /// Where to continue if events turn out to be lost. Some replicas may reply that they have already discarded events
+    /// after the cursor, and this is the highest index at which their feeds end. The cursor skips to this index if no
+    /// replica has the missing events.
+    short_feed_end: Option<Index>,
 }
 
 impl State {
@@ -266,6 +269,7 @@ impl FeedReader {
             .take_if(|(source, at)| *at + POLL_TIMEOUT <= now && !transferring.contains(source))
         {
             reading.search.asked.insert(source);
+            reading.search.timed_out.insert(source);
         }
         drop(state);
         self.follow(now);
@@ -545,7 +549,7 @@ impl FeedReader {
         };
         if let Some(reading) = self.state.lock().open_reading() {
             reading.search.asked.insert(source);
-            reading.search.short_feeds.extend(short_feed_end.map(|end| (source, end)));
+            reading.search.short_feed_end = reading.search.short_feed_end.max(short_feed_end);
         }
         PollOutcome::Part
     }
@@ -554,18 +558,17 @@ impl FeedReader {
     /// discarded the events right after the cursor, those events are lost. The cursor then skips to the end of that
     /// replica's feed, and the listeners are told that they have missed events.
     ///
-    /// A `connected` replica that has not replied may only be behind a congested link, and may still have the events.
-    /// A gateway therefore searches again, until that replica must have discarded them too. A node does not wait,
-    /// because its subscribers can move to another node.
+    /// A `connected` replica whose poll has timed out may only be behind a congested link, and may still have the
+    /// events. A gateway with subscribers therefore searches again, until that replica must have discarded them too. A
+    /// node does not wait, because its subscribers can move to another node. Other listeners lose nothing by a gap.
     fn end_search(&self, reading: &mut Reading, connected: &[Source]) {
-        let Search { short_feeds, .. } = mem::take(&mut reading.search);
-        let may_find_events = connected.iter().any(|replica| !short_feeds.contains_key(replica))
+        let Search { timed_out, short_feed_end, .. } = mem::take(&mut reading.search);
+        let may_find_events = connected.iter().any(|replica| timed_out.contains(replica))
             && reading.silence.elapsed() < AGE_MAX;
-        if may_find_events && !self.disconnects_subscribers {
+        if may_find_events && !self.disconnects_subscribers && self.listeners.feeds.are_open() {
             return;
         }
 
-        let short_feed_end = short_feeds.into_values().max();
         if short_feed_end > reading.cursor {
             reading.cursor = short_feed_end;
             self.listeners

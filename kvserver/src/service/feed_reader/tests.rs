@@ -13,13 +13,19 @@ use crate::service::leader_cache::{Followers, LeaderHint};
 enum Replica {
     /// Its feed begins after the reader's cursor, as after the installation of a snapshot.
     WithoutEvents,
-    /// It is connected, but its polls fail.
+    /// It is connected, but its replies do not arrive.
     Congested,
+    /// It is connected, and refuses each poll at once, as in quarantine.
+    Refusing,
     Down,
 }
 
 impl End for Replica {
     fn start(&self, _: Method, _: Vec<u8>, done: Completion) {
+        if matches!(self, Self::Congested) {
+            // Dropping the completion would fail the call.
+            return mem::forget(done);
+        }
         let batch = matches!(self, Self::WithoutEvents).then_some(FeedBatch {
             after: 9,
             through: 9,
@@ -64,13 +70,14 @@ fn a_gateway_waits_for_a_connected_replica_as_long_as_it_may_have_the_events() {
 }
 
 #[test]
-fn a_gateway_reports_a_gap_at_once_if_no_connected_replica_has_the_events() {
-    for other in [Replica::WithoutEvents, Replica::Down] {
+fn a_gateway_reports_a_gap_at_once_if_no_replica_can_provide_the_events() {
+    for other in [Replica::WithoutEvents, Replica::Refusing, Replica::Down] {
         assert_eq!(seconds_until_gap(other, None), 0, "{other:?}");
     }
 }
 
 #[test]
 fn a_node_does_not_keep_its_subscribers_waiting_for_a_congested_replica() {
-    assert_eq!(seconds_until_gap(Replica::Congested, Some(Duration::from_secs(2))), 0);
+    let seconds = seconds_until_gap(Replica::Congested, Some(Duration::from_secs(2)));
+    assert_eq!(seconds, POLL_TIMEOUT.as_secs());
 }
