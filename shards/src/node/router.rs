@@ -61,7 +61,7 @@ use self::origin::{OnResult, Origin};
 use self::request::{Atomicity, GroupCall, PendingRequest, slot_of};
 use self::scripts::{Hash, KnownScripts, Supply};
 use super::group_clients::GroupClients;
-use super::messages::{ShardCommand, ShardOutput};
+use super::messages::ShardOutput;
 use crate::config::GroupId;
 
 /// Executes requests at all groups.
@@ -228,12 +228,15 @@ impl Router {
             let clients = Arc::clone(&self.clients);
             let scripts = Arc::clone(&self.scripts);
             // `NOSCRIPT` for a script that was not found is no sign that the group has lost its other scripts.
-            let expects_noscript = missing.iter().any(|(lacking, _)| *lacking == group);
+            let known_calls: Vec<usize> = scripts::calls_in(&command)
+                .filter_map(|(nth, hash)| (!missing.contains(&(group, hash))).then_some(nth))
+                .collect();
             let record = move |result: Result<ShardOutput, _>| match result {
                 Ok(output) => {
-                    if !expects_noscript {
-                        scripts.check(group, output.answers());
-                    }
+                    scripts.check(
+                        group,
+                        known_calls.iter().filter_map(|nth| output.answers().get(*nth)),
+                    );
                     let record = move |output| round.record(group, &positions, Ok(output));
                     clients.finish_change_of_settings(output, record);
                 }
@@ -247,8 +250,7 @@ impl Router {
     fn missing_scripts(&self, calls: &[GroupCall]) -> BTreeSet<(GroupId, Hash)> {
         let mut missing = BTreeSet::new();
         for GroupCall { group, command, .. } in calls {
-            let ShardCommand::Ops { ops, .. } = command else { continue };
-            let hashes = ops.iter().filter_map(|(_, op)| scripts::called_by(op));
+            let hashes = scripts::calls_in(command).map(|(_, hash)| hash);
             missing.extend(
                 hashes.filter(|it| !self.scripts.contains(*group, *it)).map(|it| (*group, it)),
             );

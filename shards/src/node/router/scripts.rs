@@ -29,6 +29,12 @@ pub(super) fn called_by(op: &Op) -> Option<Hash> {
     Some(hash)
 }
 
+/// The operations of `command` that call a script by its hash: the position of each, and that hash.
+pub(super) fn calls_in(command: &ShardCommand) -> impl Iterator<Item = (usize, Hash)> {
+    let ops = if let ShardCommand::Ops { ops, .. } = command { Some(ops.iter()) } else { None };
+    ops.into_iter().flatten().enumerate().filter_map(|(nth, (_, op))| Some((nth, called_by(op)?)))
+}
+
 /// The scripts that each group was found to have.
 #[derive(Default)]
 pub(in crate::node) struct KnownScripts(Mutex<HashSet<(GroupId, Hash)>>);
@@ -38,10 +44,9 @@ impl KnownScripts {
         self.0.lock().contains(&(group, hash))
     }
 
-    /// Forgets all scripts of `group` if one of its `answers` is a `NOSCRIPT` error.
-    pub(super) fn check(&self, group: GroupId, answers: &[Answer]) {
-        if answers.iter().any(|it| matches!(it, Answer::Reply(it) if it.starts_with(b"-NOSCRIPT")))
-        {
+    /// Forgets all scripts of `group` if one of its `answers` to calls of known scripts is a `NOSCRIPT` error.
+    pub(super) fn check<'a>(&self, group: GroupId, mut answers: impl Iterator<Item = &'a Answer>) {
+        if answers.any(|it| matches!(it, Answer::Reply(it) if it.starts_with(b"-NOSCRIPT"))) {
             self.0.lock().retain(|(known, _)| *known != group);
         }
     }

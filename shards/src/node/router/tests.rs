@@ -230,9 +230,12 @@ fn the_call_of_a_script_that_no_group_has_leaves_the_other_scripts_known() {
     test.command(&["EVAL", SCRIPT, "1", OF_FIRST]);
     test.command(&call);
 
-    let (answers, _) = test.command(&["EVALSHA", &"0".repeat(40), "1", OF_SECOND]);
-    assert!(matches!(&answers[..], [Answer::Reply(it)] if it.starts_with(b"-NOSCRIPT")));
-    assert_eq!(test.router.destination_of(&[command(&call)]), Destination::Group(SECOND.0));
+    for unknown in [&"0".repeat(40), "abc"] {
+        let (answers, _) = test.command(&["EVALSHA", unknown, "1", OF_SECOND]);
+        assert!(matches!(&answers[..], [Answer::Reply(it)] if it.starts_with(b"-NOSCRIPT")));
+        let destination = test.router.destination_of(&[command(&call)]);
+        assert_eq!(destination, Destination::Group(SECOND.0), "{unknown}");
+    }
 }
 
 /// Loses the first call that contains a `SCRIPT LOAD`.
