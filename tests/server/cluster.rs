@@ -1,5 +1,6 @@
 //! `oarlock cluster`, from its start to its shutdown.
 
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
@@ -193,6 +194,22 @@ fn a_new_cluster_does_not_mistake_another_cluster_on_its_ports_for_itself() {
     assert!(error.contains("with --client-port and --peer-port"), "{error}");
     assert!(!error.contains("directory is gone"), "{error}");
     let () = connect(ports[0], 1).set("k", "v").expect("the first goes on");
+    stop(cluster);
+}
+
+#[test]
+fn a_cluster_starts_on_free_ports_after_a_first_start_in_which_only_one_node_could_listen() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    let (clients, peers) = (three_ports(), three_ports());
+    let _occupied = [1, 2].map(|nth| TcpListener::bind(loopback(peers + nth)).unwrap());
+    let output = oarlock(cluster_args(&data, clients, peers)).output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("too few nodes started"), "{error}");
+
+    let clients = three_ports();
+    let cluster = start(&data, clients, three_ports());
+    let () = connect(clients, 3).set("k", "v").unwrap();
     stop(cluster);
 }
 

@@ -56,9 +56,14 @@ impl ClusterFile {
                 file.nodes,
                 file.nodes
             );
-            // A file written by an earlier release has no `founded` field. If any node has a data directory, the
-            // cluster must have been bootstrapped.
-            let founded = file.founded || file.ids().iter().any(|&id| holds_node(dir, id));
+            // In a file of the first release, which has no `founded` field, any node's directory is the only evidence
+            // of a bootstrap. If the field is false, the first start was interrupted, and the cluster can have data
+            // only if a majority of its nodes had started.
+            let has_field =
+                serde_json::from_slice::<serde_json::Value>(&text)?.get("founded").is_some();
+            let needed = if has_field { file.ids().len() / 2 + 1 } else { 1 };
+            let directories = file.ids().into_iter().filter(|&id| holds_node(dir, id)).count();
+            let founded = file.founded || directories >= needed;
             return Ok(Self { founded, ..file });
         }
 
