@@ -528,7 +528,7 @@ impl FeedReader {
         poll: FeedPoll,
         batch: Option<&FeedBatch>,
     ) -> PollOutcome {
-        let (source, _) = asked;
+        let (source, sent_at) = asked;
         // The reader may have switched away from the local replica because it is in quarantine, so its events cannot be
         // trusted.
         let is_open = || self.state.lock().open_reading().is_some_and(|it| it.poll == Some(asked));
@@ -549,6 +549,10 @@ impl FeedReader {
         };
         if let Some(reading) = self.state.lock().open_reading() {
             reading.search.asked.insert(source);
+            // `maintain` does not time out a poll while its connection transfers long messages, but the transport may.
+            if batch.is_none() && sent_at.elapsed() >= POLL_TIMEOUT {
+                reading.search.timed_out.insert(source);
+            }
             reading.search.short_feed_end = reading.search.short_feed_end.max(short_feed_end);
         }
         PollOutcome::Part

@@ -1,6 +1,7 @@
 //! Tests when the reader concludes that no replica has the events after its cursor.
 
 use std::sync::mpsc::channel;
+use std::thread;
 
 use oarlock_front_end::listeners::feeds::Broadcast;
 use oarlock_keyspace::Level;
@@ -9,22 +10,31 @@ use oarlock_rpc::{Completion, Method};
 use super::*;
 use crate::service::leader_cache::{Followers, LeaderHint};
 
+/// When the transport fails a call that gets no reply.
+const CALL_TIMEOUT: Duration = Duration::from_secs(7);
+
 #[derive(Clone, Copy, Debug)]
 enum Replica {
     /// Its feed begins after the reader's cursor, as after the installation of a snapshot.
     WithoutEvents,
     /// It is connected, but its replies do not arrive.
     Congested,
+    /// Its connection is busy with long messages, so the reader keeps each poll open until the transport fails it.
+    Transferring,
     /// It is connected, and refuses each poll at once, as in quarantine.
     Refusing,
     Down,
 }
 
 impl End for Replica {
-    fn start(&self, _: Method, _: Vec<u8>, done: Completion) {
-        if matches!(self, Self::Congested) {
-            // Dropping the completion would fail the call.
-            return mem::forget(done);
+    fn start(&self, _: Method, poll: Vec<u8>, done: Completion) {
+        let has_no_new_events = FeedPoll::decode(&poll).unwrap().after == Some(9);
+        if has_no_new_events || matches!(self, Self::Congested | Self::Transferring) {
+            thread::spawn(move || {
+                thread::sleep(CALL_TIMEOUT);
+                done.complete(None);
+            });
+            return;
         }
         let batch = matches!(self, Self::WithoutEvents).then_some(FeedBatch {
             after: 9,
@@ -35,6 +45,10 @@ impl End for Replica {
             settings_changes: 0,
         });
         done.complete(batch.map(|it| it.encode(Level::THREE).unwrap()));
+    }
+
+    fn is_transferring(&self) -> bool {
+        matches!(self, Self::Transferring)
     }
 
     fn is_connected(&self) -> bool {
@@ -56,27 +70,33 @@ fn seconds_until_gap(other: Replica, request_timeout: Option<Duration>) -> u64 {
     let reader = FeedReader::new(Arc::new(leader_cache), Arc::clone(&listeners), request_timeout);
 
     let began = Instant::now();
-    let has_gap_at = |time: &Duration| {
-        reader.maintain(began + *time);
-        gaps.try_recv() == Ok(true)
-    };
-    let mut times = (0..2000).map(|nth| Duration::from_millis(100 * nth));
-    times.find(has_gap_at).expect("the subscriber is never told").as_secs()
+    loop {
+        reader.maintain(Instant::now());
+        if gaps.try_recv() == Ok(true) {
+            return began.elapsed().as_secs();
+        }
+        assert!(began.elapsed() < AGE_MAX * 2, "the subscriber is never told");
+        thread::sleep(Duration::from_millis(100));
+    }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_gateway_waits_for_a_connected_replica_as_long_as_it_may_have_the_events() {
-    assert_eq!(seconds_until_gap(Replica::Congested, None), AGE_MAX.as_secs());
+    let expected = AGE_MAX.as_secs()..=(AGE_MAX + CALL_TIMEOUT).as_secs();
+    for other in [Replica::Congested, Replica::Transferring] {
+        let seconds = seconds_until_gap(other, None);
+        assert!(expected.contains(&seconds), "{other:?}: {seconds} s");
+    }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_gateway_reports_a_gap_at_once_if_no_replica_can_provide_the_events() {
     for other in [Replica::WithoutEvents, Replica::Refusing, Replica::Down] {
         assert_eq!(seconds_until_gap(other, None), 0, "{other:?}");
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_does_not_keep_its_subscribers_waiting_for_a_congested_replica() {
     let seconds = seconds_until_gap(Replica::Congested, Some(Duration::from_secs(2)));
     assert_eq!(seconds, POLL_TIMEOUT.as_secs());
