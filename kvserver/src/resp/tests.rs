@@ -54,10 +54,17 @@ impl Store for Frozen {
         }
     }
 
+    /// Never completes once the cluster has a newer ACL, because success would claim that the copy is current.
     fn catch_up(&self, done: CaughtUp) {
-        if !self.is_busy.load(Ordering::SeqCst) {
-            done(Ok(()));
+        if self.is_busy.load(Ordering::SeqCst) {
+            return;
         }
+        let (client, changes) = (Arc::clone(&self.client), self.settings.lock().changes());
+        self.client.catch_up(move |result| {
+            if client.settings().changes() == changes {
+                done(result);
+            }
+        });
     }
 
     fn execute_for(
