@@ -12,11 +12,8 @@ use oarlock_sessions::table::ClientId;
 
 use super::kept_answers::cost_bytes;
 
-/// The cache's size limit is the reply size limit divided by this number. That formula applies in a sharded store, and
-/// whenever the reply size limit is at its minimum (`SizeLimits::FLOOR`).
-///
-/// In an unsharded store, only that minimum is divided. The amount by which the reply size limit exceeds the minimum is
-/// added to the cache's limit in full.
+/// The cache owns the reply size limit divided by this number. In an unsharded store, only the minimum of that limit
+/// (`SizeLimits::FLOOR`) is divided.
 const REPLY_DIVISOR: usize = 6;
 
 /// The limit on cached requests, which keeps the linear search fast.
@@ -36,6 +33,23 @@ struct Kept {
     bytes: usize,
 }
 
+/// How much memory the cache may use.
+struct Capacity {
+    own_bytes: usize,
+    /// Memory that is meant for the reply of a slow command, and is lent to the cache until the next one begins. A
+    /// sharded store lends none, because another group may run a slow command at any time.
+    lent_bytes: usize,
+}
+
+impl Capacity {
+    fn new(keyspace: &Keyspace) -> Self {
+        let reply_bytes = keyspace.settings().size_limits().reply_bytes;
+        let divided_bytes =
+            if keyspace.sharding().is_on { reply_bytes } else { SizeLimits::FLOOR.reply_bytes };
+        Self { own_bytes: divided_bytes / REPLY_DIVISOR, lent_bytes: reply_bytes - divided_bytes }
+    }
+}
+
 impl LongAnswers {
     /// Caches the results of the request `number` of `client`, and evicts the oldest results if necessary.
     pub(super) fn keep(
@@ -45,16 +59,23 @@ impl LongAnswers {
         answers: Answers,
         keyspace: &Keyspace,
     ) {
-        let reply_bytes = keyspace.settings().size_limits().reply_bytes;
-        let scarce_bytes =
-            if keyspace.sharding().is_on { reply_bytes } else { SizeLimits::FLOOR.reply_bytes };
-        let bytes_max = scarce_bytes / REPLY_DIVISOR + (reply_bytes - scarce_bytes);
+        let Capacity { own_bytes, lent_bytes } = Capacity::new(keyspace);
+        let bytes_max = own_bytes + lent_bytes;
 
         let bytes = cost_bytes(&answers);
         if bytes > bytes_max || NodeMistake::ForgetsLongReplies.is_made() {
             return;
         }
         self.kept.push_back(Kept { client, number, answers, bytes });
+        self.shrink_to(bytes_max);
+    }
+
+    /// Evicts the oldest results until the cache uses none of the memory that a slow command may need.
+    pub(super) fn return_lent_memory(&mut self, keyspace: &Keyspace) {
+        self.shrink_to(Capacity::new(keyspace).own_bytes);
+    }
+
+    fn shrink_to(&mut self, bytes_max: usize) {
         while self.kept.len() > REQUESTS_MAX || self.bytes() > bytes_max {
             self.kept.pop_front();
         }

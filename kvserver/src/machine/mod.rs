@@ -306,9 +306,8 @@ impl KvMachine {
             Admission::Remembered(KeptAnswers(answers)) => Ok(answers),
             Admission::Refused(reason) => self.long_answers.get(client, number).ok_or(reason),
             Admission::Execute => {
-                // A slow command may need the memory that the cached results occupy.
                 if request.takes_turn() {
-                    self.long_answers = LongAnswers::default();
+                    self.long_answers.return_lent_memory(&self.keyspace);
                 }
                 let answers = self.apply_work(index, &request.work(), entry)?;
                 if !batch.as_ref().is_some_and(|batch| batch.is_postponed_trial(&answers)) {

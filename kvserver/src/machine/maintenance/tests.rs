@@ -108,6 +108,35 @@ fn a_long_reply_is_given_again_to_a_request_that_is_repeated() {
 }
 
 #[test]
+fn a_slow_command_of_another_client_evicts_only_the_replies_above_8_mib() {
+    for (value_bytes, is_kept) in [(8_000_000, true), (9_000_000, false)] {
+        let mut replica = Replica::new();
+        replica.maintenance(&Maintenance::MemberMemory(1 << 30)).unwrap();
+        replica.check(
+            0,
+            &format!("SETRANGE long {} x", value_bytes - 1),
+            &format!(":{value_bytes}"),
+        );
+
+        let mut slow_command = |nonce, line| {
+            let mut turn = Batch::default();
+            turn.takes_turn = true;
+            turn.push(1, false);
+            let mut request: Request = codec::decode(&replica.request(0, line)).unwrap();
+            request.client.nonce = nonce;
+            request.ops.insert(1, Op::Batch(turn));
+            codec::encode(&request).unwrap().into()
+        };
+        let (pop, other) = (slow_command(100, "GETDEL long"), slow_command(101, "SET k v"));
+
+        let first = replica.0.apply_entry_at(4, &pop).unwrap();
+        assert!(first.is_ok() && replica.0.apply_entry_at(5, &other).unwrap().is_ok());
+        let again = replica.0.apply_entry_at(6, &pop).unwrap();
+        assert_eq!(again == first, is_kept, "{value_bytes}");
+    }
+}
+
+#[test]
 fn the_entries_keep_their_encoding() {
     codec::assert_encoded::<Maintenance>(&Maintenance::MemberMemory(7), "55(4)07(7)");
     codec::assert_encoded::<Maintenance>(&Maintenance::DiskLimit(None), "5501(4)");
