@@ -139,10 +139,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
 
     let stopped = cluster.wait_for_leader(&stop_requests, file.founded)?;
     if !stopped {
-        if !file.founded {
-            file.founded = true;
-            file.save(&args.dir)?;
-        }
+        file.record_bootstrap(&args.dir)?;
         cluster.carry_out_replacements(&args.dir, &members, &mut file)?;
         cluster.tell_addresses(&members);
         if cluster.grow(args, &stop_requests)? {

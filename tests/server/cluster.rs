@@ -214,6 +214,22 @@ fn a_cluster_starts_on_free_ports_after_a_first_start_in_which_only_one_node_cou
 }
 
 #[test]
+fn a_bootstrap_is_recorded_even_if_the_first_start_was_interrupted_before_recording_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    let (clients, peers) = (three_ports(), three_ports());
+    stop(start(&data, clients, peers));
+    let file = data.join("cluster.json");
+    let recorded = std::fs::read_to_string(&file).unwrap();
+    let interrupted = recorded.replace(r#""founded": true"#, r#""founded": false"#);
+    assert_ne!(interrupted, recorded);
+    std::fs::write(&file, interrupted).unwrap();
+
+    stop(start(&data, clients, peers));
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), recorded);
+}
+
+#[test]
 fn a_flipped_bit_in_one_nodes_log_stops_that_node_and_no_other() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");

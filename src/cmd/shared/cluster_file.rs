@@ -89,6 +89,14 @@ impl ClusterFile {
         Ok(file)
     }
 
+    /// Records in the file in `dir` that the cluster has been bootstrapped. `founded` may have been inferred from the
+    /// nodes' directories, which can be lost, so only the file's content shows whether it must be written.
+    pub(crate) fn record_bootstrap(&mut self, dir: &Path) -> anyhow::Result<()> {
+        self.founded = true;
+        let stored = fs::read(path(dir)).ok().and_then(|text| serde_json::from_slice(&text).ok());
+        if stored.is_some_and(|it: Self| it.founded) { Ok(()) } else { self.save(dir) }
+    }
+
     /// The nodes' ids in the order of their ports.
     pub(crate) fn ids(&self) -> Vec<u64> {
         if self.ids.is_empty() { (1..=self.nodes).collect() } else { self.ids.clone() }
