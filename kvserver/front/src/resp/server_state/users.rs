@@ -15,7 +15,7 @@
 //! in the same way, or by a request that passes the store's check.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash, RESCUE_USER, User, Users};
@@ -441,14 +441,31 @@ impl KnownUsers {
         state.catch_ups.push(doubts);
         drop(state);
 
-        let this = Arc::downgrade(self);
-        self.store.catch_up(Box::new(move |result| {
-            let Some(this) = this.upgrade() else { return };
-            if result.is_ok() {
-                this.caught_up_after.fetch_max(doubts, Ordering::AcqRel);
-            }
-            this.read.lock().catch_ups.retain(|it| *it != doubts);
-        }));
+        let catch_up = CatchUp { users: Arc::downgrade(self), doubts };
+        self.store.catch_up(Box::new(move |result| catch_up.end(result.is_ok())));
+    }
+}
+
+/// An entry of `ReadUsers::catch_ups`. Dropping it removes the entry, because a replica that stops may drop a callback
+/// without calling it.
+struct CatchUp {
+    users: Weak<KnownUsers>,
+    doubts: u64,
+}
+
+impl CatchUp {
+    fn end(self, has_succeeded: bool) {
+        if has_succeeded && let Some(users) = self.users.upgrade() {
+            users.caught_up_after.fetch_max(self.doubts, Ordering::AcqRel);
+        }
+    }
+}
+
+impl Drop for CatchUp {
+    fn drop(&mut self) {
+        if let Some(users) = self.users.upgrade() {
+            users.read.lock().catch_ups.retain(|it| *it != self.doubts);
+        }
     }
 }
 

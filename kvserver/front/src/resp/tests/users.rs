@@ -226,7 +226,13 @@ fn a_replica_that_does_not_catch_up_has_a_bounded_number_of_waits() {
     for _ in 0..100 {
         admin.check_dialogue("ACL SETUSER app on => +OK");
     }
-    assert_eq!(admin.store.state.lock().catching_up.as_ref().unwrap().len(), 16);
+    let waiting = admin.store.state.lock().catching_up.replace(Vec::new()).unwrap();
+    assert_eq!(waiting.len(), 16);
+
+    // A replica that stops may drop the callbacks without calling them.
+    drop(waiting);
+    admin.check_dialogue("GET k => $-1");
+    assert_eq!(admin.store.state.lock().catching_up.as_ref().unwrap().len(), 1);
 }
 
 #[virtual_time::test]
