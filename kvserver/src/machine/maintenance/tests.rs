@@ -118,7 +118,7 @@ fn a_slow_command_of_another_client_evicts_only_the_replies_above_8_mib() {
             &format!(":{value_bytes}"),
         );
 
-        let mut slow_command = |nonce, line| {
+        let slow_command = |nonce, line| {
             let mut turn = Batch::default();
             turn.takes_turn = true;
             turn.push(1, false);
