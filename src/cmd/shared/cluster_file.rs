@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use oarlock_storage::DiskPersister;
+use oarlock_storage::{DiskPersister, inspect};
 use serde::{Deserialize, Serialize};
 
 /// The content of `cluster.json`.
@@ -56,14 +56,8 @@ impl ClusterFile {
                 file.nodes,
                 file.nodes
             );
-            // In a file of the first release, which has no `founded` field, any node's directory is the only evidence
-            // of a bootstrap. If the field is false, the first start was interrupted, and the cluster can have data
-            // only if a majority of its nodes had started.
-            let has_field =
-                serde_json::from_slice::<serde_json::Value>(&text)?.get("founded").is_some();
-            let needed = if has_field { file.ids().len() / 2 + 1 } else { 1 };
-            let directories = file.ids().into_iter().filter(|&id| holds_node(dir, id)).count();
-            let founded = file.founded || directories >= needed;
+            // The field is false if the first start was interrupted, and is missing in a file of the first release.
+            let founded = file.founded || file.ids().iter().any(|&id| has_seen_election(dir, id));
             return Ok(Self { founded, ..file });
         }
 
@@ -156,6 +150,13 @@ pub(crate) fn holds_node(dir: &Path, id: u64) -> bool {
     DiskPersister::read_identity(&node_dir(dir, id)).map_or(true, |identity| identity.is_some())
 }
 
+/// Whether node `id` has taken part in an election, so that the cluster may have data. Its directory alone does not show
+/// that, because a node creates it even if too few other nodes start. An unreadable directory counts as evidence.
+fn has_seen_election(dir: &Path, id: u64) -> bool {
+    let summary = || inspect::verify(&node_dir(dir, id)).ok()?.summary;
+    holds_node(dir, id) && summary().is_none_or(|it| it.hard_state.current_term > 0)
+}
+
 fn path(dir: &Path) -> PathBuf {
     dir.join("cluster.json")
 }
@@ -169,6 +170,8 @@ fn new_id() -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use oarlock_storage::Identity;
+
     use super::*;
 
     #[test]
@@ -193,6 +196,19 @@ mod tests {
         file.save(&dir).unwrap();
         let file = ClusterFile::open_or_create(&dir, 3).unwrap();
         assert_eq!((file.ids(), file.replacements), (vec![1, 6, 3], vec![(2, 6)]));
+    }
+
+    #[test]
+    fn one_node_that_has_seen_an_election_proves_a_bootstrap_that_the_file_does_not_record() {
+        for (term, is_founded) in [(0, false), (1, true)] {
+            let dir = tempfile::tempdir().unwrap();
+            let file = ClusterFile::open_or_create(dir.path(), 3).unwrap();
+            let identity = Identity { cluster_id: file.cluster_id, node_id: 2 };
+            inspect::Copy::begin(&node_dir(dir.path(), 2), identity, term).unwrap();
+
+            let file = ClusterFile::open_or_create(dir.path(), 3).unwrap();
+            assert_eq!(file.founded, is_founded, "in term {term}");
+        }
     }
 
     #[test]
