@@ -59,7 +59,8 @@ impl Store for Frozen {
         if self.is_busy.load(Ordering::SeqCst) {
             return;
         }
-        let (client, changes) = (Arc::clone(&self.client), self.settings.lock().changes());
+        let client = Arc::clone(&self.client);
+        let changes = self.settings.lock().changes();
         self.client.catch_up(move |result| {
             if client.settings().changes() == changes {
                 done(result);

@@ -127,7 +127,8 @@ fn a_slow_command_of_another_client_evicts_only_the_replies_above_8_mib() {
             request.ops.insert(1, Op::Batch(turn));
             codec::encode(&request).unwrap().into()
         };
-        let (pop, other) = (slow_command(100, "GETDEL long"), slow_command(101, "SET k v"));
+        let pop = slow_command(100, "GETDEL long");
+        let other = slow_command(101, "SET k v");
 
         let first = replica.0.apply_entry_at(4, &pop).unwrap();
         assert!(first.is_ok() && replica.0.apply_entry_at(5, &other).unwrap().is_ok());

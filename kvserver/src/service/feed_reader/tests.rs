@@ -56,28 +56,36 @@ impl End for Replica {
     }
 }
 
-/// The whole seconds until a subscriber is disconnected, if one replica lacks its events and the `other` is as given.
-fn seconds_until_gap(other: Replica, request_timeout: Option<Duration>) -> u64 {
+/// A reader of two replicas, of which one lacks the events after the reader's cursor and the `other` is as given.
+fn reader_with(other: Replica, request_timeout: Option<Duration>) -> Arc<FeedReader> {
     let end_to = move |id: PeerId| {
         Some(Arc::new(if id == PeerId(1) { Replica::WithoutEvents } else { other }) as Arc<dyn End>)
     };
     let leader_cache = LeaderCache::new(1, Box::new(end_to), Followers::Forward);
     leader_cache.hear(LeaderHint { replicas: vec![PeerId(1), PeerId(2)], ..LeaderHint::default() });
+    FeedReader::new(Arc::new(leader_cache), Arc::default(), request_timeout)
+}
 
-    let listeners = Arc::<Listeners>::default();
-    let (sender, gaps) = channel();
-    let _feed = listeners.feeds.open(0, move |it| _ = sender.send(matches!(it, Broadcast::Gap(_))));
-    let reader = FeedReader::new(Arc::new(leader_cache), Arc::clone(&listeners), request_timeout);
-
+/// Runs the reader's periodic check until `condition` holds, and returns the whole seconds that this took.
+fn seconds_until(reader: &Arc<FeedReader>, condition: impl Fn() -> bool) -> u64 {
     let began = Instant::now();
     loop {
         reader.maintain(Instant::now());
-        if gaps.try_recv() == Ok(true) {
+        if condition() {
             return began.elapsed().as_secs();
         }
-        assert!(began.elapsed() < AGE_MAX * 2, "the subscriber is never told");
+        assert!(began.elapsed() < AGE_MAX * 2, "the reader never skips the missed events");
         thread::sleep(Duration::from_millis(100));
     }
+}
+
+/// The whole seconds until a subscriber is disconnected.
+fn seconds_until_gap(other: Replica, request_timeout: Option<Duration>) -> u64 {
+    let reader = reader_with(other, request_timeout);
+    let (sender, gaps) = channel();
+    let on_broadcast = move |it: &Broadcast| _ = sender.send(matches!(it, Broadcast::Gap(_)));
+    let _feed = reader.listeners.feeds.open(0, on_broadcast);
+    seconds_until(&reader, || gaps.try_recv() == Ok(true))
 }
 
 #[virtual_time::test]
@@ -100,4 +108,15 @@ fn a_gateway_reports_a_gap_at_once_if_no_replica_can_provide_the_events() {
 fn a_node_does_not_keep_its_subscribers_waiting_for_a_congested_replica() {
     let seconds = seconds_until_gap(Replica::Congested, Some(Duration::from_secs(2)));
     assert_eq!(seconds, POLL_TIMEOUT.as_secs());
+}
+
+#[virtual_time::test]
+fn a_gateway_without_subscribers_does_not_wait_for_a_congested_replica() {
+    let reader = reader_with(Replica::Congested, None);
+    // The reader has started earlier for a blocked client, and has a cursor.
+    reader.state.lock().note_use(Instant::now());
+    reader.state.lock().open_reading().unwrap().cursor = Some(0);
+
+    let has_skipped = || reader.state.lock().open_reading().is_some_and(|it| it.cursor == Some(9));
+    assert_eq!(seconds_until(&reader, has_skipped), POLL_TIMEOUT.as_secs());
 }
