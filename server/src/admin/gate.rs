@@ -19,7 +19,7 @@ use crate::admin::messages::{
 use crate::admin::reach::{REACH, ReachReply, Unreachable};
 use crate::admin::usage::CLUSTER_USAGE;
 use crate::admin::verify::VERIFY;
-use crate::admin::writes::{CLOSE_CONNECTIONS, CLUSTER_WRITES, WriteCounter};
+use crate::admin::writes::{CLOSE_CONNECTIONS, CLUSTER_WRITES, WriteCounter, is_clerk_write};
 use crate::backup;
 use crate::health::calls::HEALTH;
 use crate::health::gateways::GATEWAYS;
@@ -52,6 +52,9 @@ const ADMIN_CALLS: [(Method, AdminRight); 12] = [
     (backup::RELAY, AdminRight::Backup),
     (VERIFY, AdminRight::Verify),
 ];
+
+const FENCED: &str = "a standby has replaced this cluster, which therefore refuses writes; use the address of the new \
+                      cluster, or run `oarlock health`";
 
 /// Authenticates a new connection, and returns a service that passes on to `all` only the calls that `caller` may make.
 pub(crate) fn admit(
@@ -122,6 +125,11 @@ impl Service for Guarded {
 
 impl Guarded {
     fn pass_on(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if self.front.is_replaced() && is_clerk_write(method, args) {
+            // If this is a retry, the clerk still knows that an earlier attempt may have been executed.
+            reply.deny(Denial::new(FENCED.to_owned()));
+            return Ok(());
+        }
         if let Some(change) = change_in(method, args)
             && std::mem::replace(&mut *self.last_change.lock(), args.to_vec()) != args
         {

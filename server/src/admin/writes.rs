@@ -70,6 +70,12 @@ pub fn is_counted(name: &[u8]) -> bool {
         .is_some_and(|row| row.has(Flag::Write) || INDIRECT_WRITES.contains(&row.name))
 }
 
+/// Whether a call on the client address is a clerk's request with a write.
+pub(super) fn is_clerk_write(method: &str, args: &[u8]) -> bool {
+    method == KV_REQUEST.name
+        && codec::decode::<KvCall>(args).is_ok_and(|call| !call.request.ops.iter().all(Op::is_read))
+}
+
 /// Serves the methods named `Writes.…`.
 pub(crate) struct WriteCounter {
     front: Arc<FrontEnd>,
@@ -95,11 +101,7 @@ impl WriteCounter {
 
     /// Counts a call on the client address, if it is a clerk's write.
     pub(super) fn note_call(&self, method: &str, args: &[u8]) {
-        let is_write = |op: &Op| !op.is_read() && !matches!(op, Op::Callers(_));
-        if self.is_wanted.load(Ordering::Relaxed)
-            && method == KV_REQUEST.name
-            && codec::decode::<KvCall>(args).is_ok_and(|call| call.request.ops.iter().any(is_write))
-        {
+        if self.is_wanted.load(Ordering::Relaxed) && is_clerk_write(method, args) {
             self.clerk_writes.fetch_add(1, Ordering::Relaxed);
         }
     }

@@ -189,6 +189,37 @@ fn the_fence_aborts_a_queued_transaction_and_ends_blocked_pops() {
 
 #[test]
 #[ignore = "needs garage"]
+fn the_fence_stops_the_subcommands_that_write_and_not_those_that_read() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 2s");
+    site.write_and_wait(1);
+    let (_standby, dir) = start_standby(&mut site);
+    run_ok(&["promote", "--dir", &dir]);
+    for id in 1..=3 {
+        site.nodes.log(id).wait_for("A standby was promoted to cluster");
+    }
+
+    let addr = format!("--addr={}", site.nodes.client_addr(1));
+    let export = site.nodes.path().join("export.rdb").display().to_string();
+    let evidence = site.nodes.path().join("has-run");
+    run_ok(&["export", &addr, &export]);
+    let writes: [&[&str]; 4] = [
+        &["import", &addr, &export, "--replace"],
+        &["put", &addr, "0", "late"],
+        &["append", &addr, "0", "late"],
+        &["lock", &addr, "nightly", "--", "touch", &evidence.display().to_string()],
+    ];
+    for words in writes {
+        let output = oarlock(words).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{words:?}: {error}");
+        assert!(error.contains("a standby has replaced this cluster"), "{words:?}: {error}");
+    }
+    assert!(!evidence.exists(), "the command ran without its lock");
+    assert_eq!(run_ok(&["get", &addr, "0"]).trim(), "v");
+}
+
+#[test]
+#[ignore = "needs garage"]
 fn an_error_page_in_place_of_the_promotion_marker_does_not_fence_a_cluster() {
     let site = Site::start(Kind::Garage, "--backup-every 2s");
     let owner = wait_for("the owner object", || site.server.names("/.owner").pop());

@@ -39,7 +39,7 @@ const PASSING_ERRORS: [&str; 5] =
     ["TRYAGAIN", "CLUSTERDOWN", "UNKNOWNRESULT", "OOM not executed", "ERR max number of clients"];
 
 /// The errors that concern the cluster or the user instead of one key, and so would recur for other keys.
-const FINAL_ERRORS: [&str; 4] = ["OOM", "MISCONF", "NOAUTH", "NOPERM"];
+const FINAL_ERRORS: [&str; 5] = ["OOM", "MISCONF", "NOAUTH", "NOPERM", "READONLY"];
 
 /// The prefix of the error that `EXEC` returns for a refused transaction. The original error follows it.
 const DISCARDED: &str = "EXECABORT Transaction discarded because of: ";
