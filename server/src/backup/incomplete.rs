@@ -64,7 +64,7 @@ impl Incomplete {
             .map_err(|reason| Error::io(format!("cannot write in {}", path.display()), reason))?
         else {
             return Err(Error::Failed(format!(
-                "{} is in use: a backup or an export of that name is under way",
+                "{} is in use by a backup, export, restore or standby with the same destination",
                 path.display()
             )));
         };

@@ -233,8 +233,10 @@ fn write_markers(markers: &[Marker], successor: u64, lines: &mut Vec<String>) ->
     for marker in markers {
         match marker.write(successor) {
             Ok(earlier) => {
-                lines
-                    .push(format!("the old site refuses writes while {} exists", marker.address()));
+                lines.push(format!(
+                    "the old site refuses writes while {} exists, except at nodes that are older than version 0.5.0",
+                    marker.address()
+                ));
                 warnings.extend(earlier.map(|(first, time)| {
                     format!(
                         "warning: another standby was already promoted, to cluster {first} at {time}, and its marker \

@@ -61,7 +61,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let path = dir.with_file_name(format!("{}.incomplete", name.display())).join(FILE_NAME);
     let no_standby = format!(
         "no standby is following with --dir {}, and nothing was changed. It may have been promoted already, or may \
-         still be waiting for its source or loading a backup; see its log",
+         still be waiting for its source or loading a backup; see its log. A standby that is older than version 0.5.0 \
+         is promoted with SIGTERM instead",
         dir.display()
     );
 
