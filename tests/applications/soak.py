@@ -64,6 +64,8 @@ def draw_fault(deployment: Deployment, chance: random.Random) -> Fault:
 
 def start_workloads(deployment: Deployment, work: str, interval_seconds: int, stack: contextlib.ExitStack) -> list[Workload]:
     os.environ["REMOVES_COMPLETED_JOBS"] = "1"
+    # A job that Celery has just fetched when its gateway stops stays in the store until this timeout, by default an hour.
+    os.environ["VISIBILITY_TIMEOUT"] = "15"
     # RQ's worker exits when it loses its connection, and the job that it holds then counts as failed.
     queues = {"rq": LASTING_GATEWAY, "bullmq": RESTARTED_GATEWAY, "celery": RESTARTED_GATEWAY}
     workloads: list[Workload] = []

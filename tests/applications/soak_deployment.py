@@ -96,7 +96,9 @@ class Deployment:
 
     def connect(self, name: str, **options: object) -> redis.Redis:
         """A client that never repeats a command, so that the caller knows how often each write was sent."""
-        return redis.from_url(self.url(name), retry=Retry(NoBackoff(), 0), socket_timeout=PATIENCE_SECONDS, **options)
+        # The default for a connection, including its TLS handshake, is 5 s, which is as long as a node is paused.
+        options |= {"socket_timeout": PATIENCE_SECONDS, "socket_connect_timeout": PATIENCE_SECONDS}
+        return redis.from_url(self.url(name), retry=Retry(NoBackoff(), 0), **options)
 
     def is_serving(self, name: str) -> bool:
         with contextlib.suppress(redis.RedisError), self.connect(name) as client:

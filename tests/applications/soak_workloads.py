@@ -26,6 +26,11 @@ SESSION_BYTES = 1024
 SESSIONS_PER_STEP = 10
 
 
+def describe_exception() -> str:
+    """The time allows the exception to be matched with a fault and with the logs."""
+    return f"at {time.strftime('%X')}: {traceback.format_exc()}"
+
+
 class Workload:
     """Threads that repeat a step until the test ends. Most Redis errors are only counted, because faults cause some."""
 
@@ -42,13 +47,13 @@ class Workload:
             while not self.stopping.wait(pause_seconds):
                 try:
                     step()
-                except (redis.TimeoutError, LockNotOwnedError) as error:
-                    self.violations.append(repr(error))
+                except (redis.TimeoutError, LockNotOwnedError):
+                    self.violations.append(describe_exception())
                 except redis.RedisError as error:
                     self.errors[type(error).__name__] += 1
                     time.sleep(0.1)
                 except Exception:  # noqa: BLE001 - A thread that ended silently would stop checking.
-                    self.violations.append(traceback.format_exc())
+                    self.violations.append(describe_exception())
 
         self.threads.append(threading.Thread(target=loop, daemon=True))
         self.threads[-1].start()
