@@ -274,18 +274,20 @@ def compare_commands(name: str, programs: dict[str, str], seeds: Callable[[], It
     """Returns the number of cases with a break."""
     environment = ENVIRONMENTS[name]
     kinds: Counter[tuple[str, str]] = Counter()
-    command_count = 0
+    case_count = ignored_count = 0
     with contextlib.ExitStack() as stack:
         previous = stack.enter_context(running(programs["previous"], programs["previous"], environment))
         current = stack.enter_context(running(programs["current"], programs[environment.gateway or "current"], environment))
         for seed in seeds():
             comparison = Comparison(previous, current, environment, is_about_data=seed % 2 == 1)
             steps = (draw_data_steps if comparison.is_about_data else draw_server_steps)(random.Random(seed), environment)
-            command_count += sum(len(step.commands) for step in steps)
+            case_count += 1
             expected = comparison.play(previous, steps)
             if not (found := comparison.break_at(current, steps, expected)):
                 continue
-            if not comparison.is_reproducible(steps, expected):
+            # A later step whose reply depends on timing must not excuse this break.
+            if not comparison.is_reproducible(steps[:found.position + 1], expected):
+                ignored_count += 1
                 print(f"--only {name} --seed {seed}: ignored, because the result depends on timing", flush=True)
                 continue
 
@@ -297,7 +299,7 @@ def compare_commands(name: str, programs: dict[str, str], seeds: Callable[[], It
                         print("   ", shlex.join(word if len(word) < 200 else f"({len(word)} bytes)" for word in words))
                 print(f"  previous: {text_of(found.previous)[:300]}\n  current:  {text_of(found.current)[:300]}", flush=True)
 
-    print(f"{name}: {command_count} commands, {kinds.total()} cases with a break, of {len(kinds)} kinds", flush=True)
+    print(f"{name}: {case_count} cases, {ignored_count} ignored, {kinds.total()} with a break, of {len(kinds)} kinds", flush=True)
     return kinds.total()
 
 

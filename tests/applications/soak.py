@@ -128,7 +128,8 @@ def soak(program: str, work: str, folder: Path, options: argparse.Namespace) -> 
             workload.finish()
             print(f"{workload.name:28}{workload.summary()}", flush=True)
             violations += [f"{workload.name}: {violation}" for violation in workload.violations[:5]]
-        return violations + compare_copies(deployment, [it for it in workloads if isinstance(it, Ledger)])
+        violations += compare_copies(deployment, [it for it in workloads if isinstance(it, Ledger)])
+        return violations + [f"{name} has exited" for name in deployment.exited()]
 
 
 def main(program: str, work: str, arguments: list[str]) -> None:

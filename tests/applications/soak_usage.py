@@ -58,6 +58,7 @@ class Usage:
 
     def finish(self) -> list[str]:
         """Prints the peaks, and returns a violation for each that has kept growing."""
+        assert self.thread.is_alive(), "the sampler has failed"
         self.stopping.set()
         self.thread.join()
         print(f"\n{'peak in each quarter':28}" + "".join(f"{quarter:8}" for quarter in range(1, 5)))

@@ -3,6 +3,7 @@
 import functools
 import hashlib
 import itertools
+import math
 import random
 import sys
 import threading
@@ -22,6 +23,10 @@ from soak_deployment import Deployment, wait_until
 LOCK_SECONDS = 15
 # Client-side caches are invalidated asynchronously, and a fault can delay that for as long as it lasts.
 STALE_SECONDS_MAX = 15
+# A write that has failed takes effect within this time or never. The documented bound is 5 s.
+IN_DOUBT_SECONDS = 10
+# A workload has recovered from a fault once none of its threads has had an error for this long.
+RECOVERED_SECONDS = 10
 SESSION_BYTES = 1024
 SESSIONS_PER_STEP = 10
 
@@ -38,6 +43,7 @@ class Workload:
         self.name = name
         self.completed = 0
         self.errors: Counter[str] = Counter()
+        self.last_error_at = -math.inf
         self.violations: list[str] = []
         self.stopping = threading.Event()
         self.threads: list[threading.Thread] = []
@@ -51,6 +57,7 @@ class Workload:
                     self.violations.append(describe_exception())
                 except redis.RedisError as error:
                     self.errors[type(error).__name__] += 1
+                    self.last_error_at = time.monotonic()
                     time.sleep(0.1)
                 except Exception:  # noqa: BLE001 - A thread that ended silently would stop checking.
                     self.violations.append(describe_exception())
@@ -62,8 +69,8 @@ class Workload:
         if not condition:
             self.violations.append(violation)
 
-    def has_passed(self, completed: int) -> bool:
-        return self.completed > completed
+    def has_recovered(self, completed_before: int) -> bool:
+        return self.completed > completed_before and time.monotonic() > self.last_error_at + RECOVERED_SECONDS
 
     def stop(self) -> None:
         self.stopping.set()
@@ -139,16 +146,25 @@ class Ledger(Workload):
     def __init__(self, deployment: Deployment, server: str) -> None:
         super().__init__(f"ledger at {server}")
         self.client = deployment.connect(server)
-        self.failed = 0
+        self.last_count = 0
+        # When each `INCR` failed that may have taken effect since the last reply, or may still do so.
+        self.in_doubt: list[float] = []
         self.counts: list[int] = []
         self.repeat(self.record, 0.25)
 
     def record(self) -> None:
-        self.failed += 1
-        count = self.client.incr(self.name)
-        self.failed -= 1
+        sent_at = time.monotonic()
+        try:
+            count = self.client.incr(self.name)
+        except redis.RedisError:
+            self.in_doubt.append(time.monotonic())
+            raise
+
+        unexpected = count - self.last_count - 1
+        self.expect(0 <= unexpected <= len(self.in_doubt), f"the count went from {self.last_count} to {count}")
+        self.in_doubt = [at for at in self.in_doubt[unexpected:] if at > sent_at - IN_DOUBT_SECONDS]
+        self.last_count = count
         self.completed += 1
-        self.expect(0 <= count - self.completed <= self.failed, f"the count is {count} after {self.completed} increments")
 
         self.client.set(f"{self.name}:{count}", count)
         self.counts.append(count)
@@ -245,10 +261,10 @@ class Messages(Workload):
 
 
 def wait_for_progress(workloads: list[Workload]) -> None:
-    """Waits until each workload has completed another step. Being stuck is a violation, since nothing is checked then."""
+    """Waits until each workload has completed another step, and gets no more errors. Otherwise it would check nothing."""
     before = {workload: workload.completed for workload in workloads}
     for workload, completed in before.items():
         try:
-            wait_until(f"{workload.name} made progress", functools.partial(workload.has_passed, completed))
+            wait_until(f"{workload.name} had recovered", functools.partial(workload.has_recovered, completed))
         except TimeoutError as error:
             workload.violations.append(str(error))
