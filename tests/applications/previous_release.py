@@ -50,6 +50,7 @@ SYNC_DELAY_MICROS = 100_000
 # Some results depend on timing. For example, deleted collections are freed in the background, so a full store does not
 # always reject the same write. A case with a break is therefore repeated this often with each program.
 REPETITIONS = 10
+SAVE_IN_PROGRESS = Reply("-", "ERR Background save already in progress")
 
 # The replies to these commands describe a process or a connection, so only their success is compared.
 SERVER_COMMANDS = """
@@ -195,6 +196,9 @@ def replies_until_closed(address: Address, steps: list[Step]) -> list[Reply]:
 def server_break(steps: list[Step], *replies: list[Reply]) -> Break | None:
     """Compares only which commands succeed. A command may have several replies, so a break is ascribed to the last step."""
     for previous, current in itertools.zip_longest(*replies, fillvalue=Reply("-", "(no reply)")):
+        # Whether an earlier `BGSAVE` has finished depends only on the speed of the disk.
+        if SAVE_IN_PROGRESS in (previous, current):
+            continue
         if (previous.kind == "-") != (current.kind == "-"):
             return Break(len(steps) - 1, "a command", previous, current) if current.kind == "-" else None
     return None
