@@ -33,14 +33,37 @@ impl LimitManager {
         me: PeerId,
         replicated: &Replicated<KvMachine>,
     ) -> Vec<Maintenance> {
+        self.entries_after(self.recorded(), me, replicated)
+    }
+
+    /// The entry that corrects the disk limit `logged`, which this leader has appended but may not have applied yet.
+    pub(super) fn disk_limit_correction(
+        &self,
+        logged: Option<u64>,
+        me: PeerId,
+        replicated: &Replicated<KvMachine>,
+    ) -> Option<Maintenance> {
+        let recorded = Recorded { member_memory: None, disk_limit: logged, ..self.recorded() };
+        self.entries_after(recorded, me, replicated).pop()
+    }
+
+    fn recorded(&self) -> Recorded {
         let settings = self.settings.get();
-        let recorded = Recorded {
+        Recorded {
             member_memory: self.is_first_group.then(|| settings.member_memory()),
             wants_disk_limit: settings.wants_disk_limit(),
             disk_limit: self.capacity.state.disk_limit(),
             state_bytes: self.capacity.state.state_bytes(),
             is_unused: self.level_manager.is_unused(),
-        };
+        }
+    }
+
+    fn entries_after(
+        &self,
+        recorded: Recorded,
+        me: PeerId,
+        replicated: &Replicated<KvMachine>,
+    ) -> Vec<Maintenance> {
         let (term, _) = replicated.leader();
         let members = replicated.raft().configuration();
         self.capacity.due_entries((term, me), &members, &self.heartbeat, recorded)

@@ -42,6 +42,7 @@ pub(super) fn run(
         freshness: FreshnessMonitor::new(requests.timeout),
         grace: Grace::new(Instant::now()),
         maintenance_in_flight: Arc::default(),
+        logged_disk_limit: None,
     };
     let mut seen = (0, None);
     while node.replicated.raft().stopped().is_none() {
@@ -77,8 +78,11 @@ struct Watcher<'a> {
     freshness: FreshnessMonitor,
     grace: Grace,
     /// Counts the maintenance entries in flight. Each entry except `Stall` holds a clone until it has been applied or
-    /// has failed. New entries are appended only when no clone is left.
+    /// has failed. New entries are appended only when no clone is left, except for a correction of the disk limit.
     maintenance_in_flight: Arc<()>,
+    /// The disk limit that holds once the entries in flight have been applied. They can wait behind a slow command for
+    /// seconds. If a correction waited for them, the writes of that time would be checked against an outdated limit.
+    logged_disk_limit: Option<u64>,
 }
 
 impl Watcher<'_> {
@@ -135,17 +139,24 @@ impl Watcher<'_> {
             executor.append_maintenance(&Maintenance::Stall(stamp), || ());
         }
 
+        let mut entries = Vec::new();
         if Arc::strong_count(&self.maintenance_in_flight) == 1 {
             let has_orphans = capacity.state.has_pieces() && !queue.is_uploading();
             let is_pause_over = is_paused && is_grace_over && stalled_for < STALL_ENTRY_INTERVAL;
 
-            let mut entries = limits.due_entries(*me, replicated);
+            self.logged_disk_limit = capacity.state.disk_limit();
+            entries.extend(limits.due_entries(*me, replicated));
             entries.extend(has_orphans.then_some(Maintenance::DropPieces));
             entries.extend(is_pause_over.then_some(Maintenance::Resume));
-            for entry in entries {
-                let in_flight = Arc::clone(&self.maintenance_in_flight);
-                executor.append_maintenance(&entry, move || drop(in_flight));
+        } else {
+            entries.extend(limits.disk_limit_correction(self.logged_disk_limit, *me, replicated));
+        }
+        for entry in entries {
+            if let Maintenance::DiskLimit(limit) = entry {
+                self.logged_disk_limit = limit;
             }
+            let in_flight = Arc::clone(&self.maintenance_in_flight);
+            executor.append_maintenance(&entry, move || drop(in_flight));
         }
         executor.evictor.evict_if_due();
     }

@@ -1,6 +1,12 @@
 //! Tests of the limits that a leader derives from the answers of its members.
 
+use std::sync::mpsc;
+use std::thread::sleep;
+
+use oarlock_keyspace::Answer;
+
 use super::*;
+use crate::server::tests::{Cluster, append, steady};
 
 const GIB: u64 = 1 << 30;
 
@@ -48,4 +54,29 @@ fn the_disk_limit_is_that_of_a_majority_and_exists_only_near_the_state() {
     assert_eq!(entry(&[1, 50, 50], limited), Some(Maintenance::DiskLimit(None)));
     let unwanted = Recorded { wants_disk_limit: false, ..limited };
     assert_eq!(entry(&[9, 9, 9], unwanted), Some(Maintenance::DiskLimit(None)));
+}
+
+#[virtual_time::test]
+fn a_disk_limit_that_waits_behind_a_slow_command_is_corrected_before_later_writes() {
+    let large = Capacity::new(4 * GIB, 100 * GIB);
+    let full = Capacity::new(4 * GIB, 0);
+    let cluster = Cluster::new(3, steady());
+    let leader = &cluster.servers[cluster.leader()];
+    cluster.servers.iter().for_each(|server| server.set_capacity(large));
+    cluster.servers[cluster.a_follower()].set_capacity(full);
+    leader.client().execute(append("k", "v")).unwrap();
+    sleep(2 * IDLE_ROUND_INTERVAL);
+
+    // The applier is busy until `release` is dropped. Meanwhile, the disks of a majority are full for a moment.
+    let (release, released) = mpsc::channel::<()>();
+    leader.replicated().read_with(move |_| _ = released.recv());
+    let last_index = leader.status().last_index;
+    leader.set_capacity(full);
+    sleep(ROUND_INTERVAL);
+    assert!(leader.status().last_index > last_index, "no limit was appended");
+    leader.set_capacity(large);
+    sleep(ROUND_INTERVAL);
+
+    drop(release);
+    assert_eq!(leader.client().execute(append("k", "w")).unwrap()[0], Answer::Integer(2));
 }
