@@ -127,7 +127,7 @@ impl Guarded {
     fn pass_on(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         if self.front.is_replaced() && is_clerk_write(method, args) {
             // If this is a retry, the clerk still knows that an earlier attempt may have been executed.
-            reply.deny(Denial::new(FENCED.to_owned()));
+            reply.deny(Denial::new(FENCED));
             return Ok(());
         }
         if let Some(change) = change_in(method, args)
