@@ -20,7 +20,9 @@ SLACK = 4
 
 def folder_mib(folder: Path) -> float:
     total = 0
-    for parent, _, names in os.walk(folder):
+    for parent, folders, names in os.walk(folder):
+        # MinIO keeps deleted objects and its own metadata there.
+        folders[:] = [it for it in folders if it != ".minio.sys"]
         for name in names:
             with contextlib.suppress(FileNotFoundError):
                 total += Path(parent, name).stat().st_blocks * 512
