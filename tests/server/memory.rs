@@ -1,4 +1,5 @@
-//! A node detects its memory limit, and survives a command that creates more data than fits in it.
+//! A node detects its memory limit, survives a command that creates more data than fits in it, and returns the memory
+//! that it has freed.
 
 use std::process::Command;
 
@@ -77,6 +78,41 @@ fn a_node_under_ulimit_v_keeps_accepting_overwrites_of_as_much_data_as_it_may_ho
         let result = redis::cmd("SET").arg(key).arg(&value).exec(&mut redis);
         assert_eq!(result.map_err(|error| error.to_string()), Ok(()), "write {nth}");
     }
+}
+
+#[test]
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+fn a_node_returns_freed_memory_that_lies_between_blocks_in_use() {
+    const CLIENTS: usize = 16;
+    const COMMANDS: usize = 60;
+    const LARGE_BYTES: usize = 64 << 10;
+    const FREED_KIB: u64 = ((CLIENTS * COMMANDS * LARGE_BYTES) >> 10) as u64;
+
+    let mut cluster = Cluster::in_temp_dir(program(), tempfile::tempdir().unwrap());
+    cluster.place(1, Addrs::free());
+    cluster.start(1, cluster.serve(1).command(program().command())).unwrap();
+    cluster.log(1).wait_for("serves clients on");
+    let resident_kib = || cluster.process(1).unwrap().status_field("RssAnon").unwrap();
+    let begin_transactions = || -> Vec<_> {
+        let mut clients: Vec<_> = (0..CLIENTS).map(|_| redis_at(cluster.client_addr(1))).collect();
+        clients.iter_mut().for_each(|client| execute(client, "MULTI"));
+        clients
+    };
+
+    // The node holds the commands of open transactions in memory. Those of the two sets of clients alternate on its
+    // heap, so disconnecting one set leaves holes.
+    let (mut leaving, mut staying) = (begin_transactions(), begin_transactions());
+    for _ in 0..COMMANDS {
+        for (clients, bytes) in [(&mut leaving, LARGE_BYTES), (&mut staying, LARGE_BYTES / 16)] {
+            for client in clients {
+                redis::cmd("ECHO").arg(vec![b'x'; bytes]).exec(client).unwrap();
+            }
+        }
+    }
+    let peak_kib = resident_kib();
+    drop(leaving);
+
+    wait_for("less memory", || (resident_kib() + FREED_KIB / 2 < peak_kib).then_some(()));
 }
 
 #[test]

@@ -1,10 +1,18 @@
-//! Reduces the memory used by glibc's `malloc` and by thread stacks when the process has a low memory limit. This is
-//! the program's only `unsafe` code.
+//! Reduces the memory used by glibc's `malloc` and by thread stacks. This is the program's only `unsafe` code.
 //!
 //! By default each thread allocates from its own arena, even for large blocks. Memory that is freed in one arena cannot
 //! be reused by the others, so the process grows to the sum of its threads' peaks. Each arena also reserves 64 MiB of
-//! address space.
-#![expect(unsafe_code, reason = "`mallopt` and `setenv` are functions of C")]
+//! address space. Every process therefore returns its free pages to the system regularly, and one with a low memory
+//! limit also uses fewer arenas.
+#![expect(unsafe_code, reason = "`mallopt`, `malloc_trim` and `setenv` are functions of C")]
+
+use std::time::Duration;
+
+use oarlock_sync::threads::Thread;
+
+/// A page that has been returned costs a page fault when it is used again. Trimming after each snapshot would make a
+/// busy node pay that for most of its writes.
+const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 
 /// With more memory than this the defaults stay, because they are faster.
 const SMALL_MEMORY_BYTES: u64 = 2 << 30;
@@ -40,6 +48,22 @@ pub(super) fn economise(memory_bytes: u64, has_address_limit: bool) {
         // glibc's own `free` adjusts both thresholds in the same way. If a value is rejected, nothing changes.
         unsafe { libc::mallopt(parameter, value) };
     }
+}
+
+/// Starts a thread that returns the free pages of all arenas to the system, until the process exits.
+///
+/// By itself, `free` only shrinks an arena from the top, so one block in use retains all free memory below it. Each
+/// reconnection of a peer starts a thread, which may fill another arena with log entries. Without trimming, a node with
+/// 30 MiB in use grows to hundreds of MiB within an hour of failovers.
+pub(super) fn start_trimming() {
+    // The process works correctly without this thread, so a limit on threads does not keep it from starting.
+    let _ = Thread::optional("malloc-trim").spawn_detached(|| {
+        loop {
+            std::thread::sleep(TRIM_INTERVAL);
+            // SAFETY: `malloc_trim` takes no pointer, and holds each arena's lock while it releases that arena's pages.
+            unsafe { libc::malloc_trim(0) };
+        }
+    });
 }
 
 /// Gives threads small stacks. Must be called before any thread is started.

@@ -14,8 +14,12 @@ pub(crate) fn settle(given_bytes: Option<usize>) -> Watch {
     if memory::reservable().is_some() {
         super::allocator::shrink_stacks();
     }
-    memory::watch(|| {
+    let watch = memory::watch(|| {
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         super::allocator::economise(memory::limit().bytes, memory::has_address_limit());
-    })
+    });
+    // This thread starts last, because the settings above limit the size of its stack and its use of an arena.
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    super::allocator::start_trimming();
+    watch
 }
