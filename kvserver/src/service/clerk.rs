@@ -104,9 +104,9 @@ impl Clerk {
     ///
     /// # Panics
     ///
-    /// If the key or the value is too large, or the store is above its `maxmemory`. It also panics if the store evicts
-    /// this clerk's session during the call to make space for other clients, because the result can then never be
-    /// known.
+    /// If the key or the value is too large, if the store is above its `maxmemory`, or if a node denies the request,
+    /// for example because a standby has replaced the cluster. It also panics if the store evicts this clerk's session
+    /// during the call to make space for other clients, because the result can then never be known.
     pub fn put(&mut self, key: &str, value: &str) {
         self.execute_forever(Op::Put { key: key.into(), value: value.into() });
     }
