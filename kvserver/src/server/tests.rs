@@ -11,7 +11,7 @@ use oarlock_labrpc::Network;
 use oarlock_raft::Vouch;
 use oarlock_rpc::{Completion, End, Method, ReplySlot, UnknownMethod, codec};
 use oarlock_sessions::table::ClientId;
-use oarlock_storage::MemoryPersister;
+use oarlock_storage::{MemoryPersister, MemoryRoom};
 
 use super::*;
 use crate::service::clerk::Clerk;
@@ -126,6 +126,14 @@ impl Cluster {
         self.network.add_server(node, Arc::new(WithoutLargeEntries(services)));
         let ballast = append("ballast", &"x".repeat(16 * LARGE_ENTRY_BYTES));
         self.servers[self.leader()].client().execute(ballast).unwrap();
+    }
+
+    /// Sets the free space on the disks of all followers.
+    pub(crate) fn set_room_of_followers(&self, room: MemoryRoom) {
+        let leader = self.leader();
+        for node in (0..self.servers.len()).filter(|node| *node != leader) {
+            self.persisters[node].set_room(room);
+        }
     }
 
     /// Undoes `starve`, so that entries reach `node` again.

@@ -189,30 +189,25 @@ impl CapacityTracker {
         Some(Capacity { state_bytes: whole.state_bytes.saturating_sub(taken_bytes), ..whole })
     }
 
-    /// Returns the entries that the leader `me` of `term` should append, so that the recorded memory size and disk
-    /// limit match the members' replies. Unreachable members are ignored.
-    pub(super) fn due_entries(
+    /// The capacities that the leader `me` of `term` knows: its own, and those of the members that it can reach. `None`
+    /// if it has not asked the members yet, or does not know its own capacity.
+    pub(super) fn answers(
         &self,
         (term, me): (Term, PeerId),
-        members: &Configuration,
         heartbeat: &Heartbeat,
-        recorded: Recorded,
-    ) -> Vec<Maintenance> {
-        let Some(own) = self.own() else { return Vec::new() };
+    ) -> Option<BTreeMap<PeerId, Capacity>> {
+        let own = self.own()?;
         let mut answers = match &*self.answers.lock() {
             answers if answers.term == term => answers.by_member.clone(),
-            _ => return Vec::new(),
+            _ => return None,
         };
         answers.retain(|member, _| !heartbeat.is_silent(*member));
         answers.insert(me, own);
-
-        let entries =
-            [new_memory, new_disk_limit].map(|decide| decide(&answers, members, recorded));
-        entries.into_iter().flatten().collect()
+        Some(answers)
     }
 }
 
-fn new_memory(
+pub(super) fn new_memory(
     answers: &BTreeMap<PeerId, Capacity>,
     members: &Configuration,
     recorded: Recorded,
@@ -237,7 +232,7 @@ fn new_memory(
     (least < present || (least > present && may_rise)).then_some(Maintenance::MemberMemory(least))
 }
 
-fn new_disk_limit(
+pub(super) fn new_disk_limit(
     answers: &BTreeMap<PeerId, Capacity>,
     members: &Configuration,
     Recorded { wants_disk_limit, disk_limit, state_bytes, .. }: Recorded,

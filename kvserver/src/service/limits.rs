@@ -7,7 +7,7 @@ use oarlock_keyspace::SizeLimits;
 use oarlock_raft::{PeerId, Replicated};
 
 use crate::machine::{KvMachine, PublishedSettings};
-use crate::service::capacity::{CapacityTracker, Recorded};
+use crate::service::capacity::{CapacityTracker, Recorded, new_disk_limit, new_memory};
 use crate::service::level::manager::LevelManager;
 use crate::service::maintenance::Maintenance;
 use crate::service::messages::REQUEST_BYTES_MAX;
@@ -27,24 +27,27 @@ pub(crate) struct LimitManager {
 }
 
 impl LimitManager {
-    /// The entries that this leader should append so that the limits match the members' capacities.
-    pub(super) fn due_entries(
+    /// The entry that this leader should append so that the recorded memory size matches the members' capacities.
+    pub(super) fn memory_entry(
         &self,
-        me: PeerId,
-        replicated: &Replicated<KvMachine>,
-    ) -> Vec<Maintenance> {
-        self.entries_after(self.recorded(), me, replicated)
-    }
-
-    /// The entry that corrects the disk limit `logged`, which this leader has appended but may not have applied yet.
-    pub(super) fn disk_limit_correction(
-        &self,
-        logged: Option<u64>,
         me: PeerId,
         replicated: &Replicated<KvMachine>,
     ) -> Option<Maintenance> {
-        let recorded = Recorded { member_memory: None, disk_limit: logged, ..self.recorded() };
-        self.entries_after(recorded, me, replicated).pop()
+        let answers = self.capacity.answers((replicated.leader().0, me), &self.heartbeat)?;
+        new_memory(&answers, &replicated.raft().configuration(), self.recorded())
+    }
+
+    /// The entry that this leader should append so that the disk limit matches the members' capacities. `disk_limit` is
+    /// the limit at the end of the log.
+    pub(super) fn disk_limit_entry(
+        &self,
+        disk_limit: Option<u64>,
+        me: PeerId,
+        replicated: &Replicated<KvMachine>,
+    ) -> Option<Maintenance> {
+        let answers = self.capacity.answers((replicated.leader().0, me), &self.heartbeat)?;
+        let recorded = Recorded { disk_limit, ..self.recorded() };
+        new_disk_limit(&answers, &replicated.raft().configuration(), recorded)
     }
 
     fn recorded(&self) -> Recorded {
@@ -56,17 +59,6 @@ impl LimitManager {
             state_bytes: self.capacity.state.state_bytes(),
             is_unused: self.level_manager.is_unused(),
         }
-    }
-
-    fn entries_after(
-        &self,
-        recorded: Recorded,
-        me: PeerId,
-        replicated: &Replicated<KvMachine>,
-    ) -> Vec<Maintenance> {
-        let (term, _) = replicated.leader();
-        let members = replicated.raft().configuration();
-        self.capacity.due_entries((term, me), &members, &self.heartbeat, recorded)
     }
 
     /// The size limits that this node applies to incoming commands. They normally derive from the smallest member's

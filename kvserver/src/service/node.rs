@@ -117,7 +117,12 @@ impl Node {
     /// The body of the level thread: see [`LevelManager::run`].
     pub(crate) fn keep_level(&self, was_empty: bool) {
         let record_limits = |deadline| {
-            for entry in self.limits.due_entries(self.me, &self.replicated) {
+            let Self { me, limits, replicated, .. } = self;
+            let entries = [
+                limits.memory_entry(*me, replicated),
+                limits.disk_limit_entry(limits.capacity.state.disk_limit(), *me, replicated),
+            ];
+            for entry in entries.into_iter().flatten() {
                 let (promise, applied) = promise();
                 self.queue.executor.append_maintenance(&entry, move || promise.keep(()));
                 // If the entry is late or lost, the leader watcher appends it again.

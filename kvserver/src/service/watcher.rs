@@ -11,8 +11,8 @@
 
 mod grace;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use oarlock_front_end::mistake::NodeMistake;
@@ -42,7 +42,7 @@ pub(super) fn run(
         freshness: FreshnessMonitor::new(requests.timeout),
         grace: Grace::new(Instant::now()),
         maintenance_in_flight: Arc::default(),
-        logged_disk_limit: None,
+        disk_limits_in_flight: Vec::new(),
     };
     let mut seen = (0, None);
     while node.replicated.raft().stopped().is_none() {
@@ -77,12 +77,12 @@ struct Watcher<'a> {
     last_leader: Leader,
     freshness: FreshnessMonitor,
     grace: Grace,
-    /// Counts the maintenance entries in flight. Each entry except `Stall` holds a clone until it has been applied or
-    /// has failed. New entries are appended only when no clone is left, except for a correction of the disk limit.
+    /// Counts the maintenance entries in flight, except `Stall` and `DiskLimit`. Each holds a clone until it has been
+    /// applied or has failed. New ones are appended only when no clone is left.
     maintenance_in_flight: Arc<()>,
-    /// The disk limit that holds once the entries in flight have been applied. They can wait behind a slow command for
-    /// seconds. If a correction waited for them, the writes of that time would be checked against an outdated limit.
-    logged_disk_limit: Option<u64>,
+    /// The disk limits that this leader has appended in its term, oldest first. Each is dropped when its entry has been
+    /// applied or has failed.
+    disk_limits_in_flight: Vec<Weak<Option<u64>>>,
 }
 
 impl Watcher<'_> {
@@ -99,6 +99,7 @@ impl Watcher<'_> {
         self.node.limits.heartbeat.hurry();
         self.node.change_feed.is_of_leader.store(leads, Ordering::Relaxed);
         self.grace.on_new_leader(Instant::now());
+        self.disk_limits_in_flight.clear();
         self.requests.retry_all();
         if let Some(on_new_leader) = self.node.on_new_leader.get() {
             on_new_leader();
@@ -139,26 +140,41 @@ impl Watcher<'_> {
             executor.append_maintenance(&Maintenance::Stall(stamp), || ());
         }
 
-        let mut entries = Vec::new();
         if Arc::strong_count(&self.maintenance_in_flight) == 1 {
             let has_orphans = capacity.state.has_pieces() && !queue.is_uploading();
             let is_pause_over = is_paused && is_grace_over && stalled_for < STALL_ENTRY_INTERVAL;
 
-            self.logged_disk_limit = capacity.state.disk_limit();
-            entries.extend(limits.due_entries(*me, replicated));
-            entries.extend(has_orphans.then_some(Maintenance::DropPieces));
-            entries.extend(is_pause_over.then_some(Maintenance::Resume));
-        } else {
-            entries.extend(limits.disk_limit_correction(self.logged_disk_limit, *me, replicated));
-        }
-        for entry in entries {
-            if let Maintenance::DiskLimit(limit) = entry {
-                self.logged_disk_limit = limit;
+            let entries = [
+                limits.memory_entry(*me, replicated),
+                has_orphans.then_some(Maintenance::DropPieces),
+                is_pause_over.then_some(Maintenance::Resume),
+            ];
+            for entry in entries.into_iter().flatten() {
+                let in_flight = Arc::clone(&self.maintenance_in_flight);
+                executor.append_maintenance(&entry, move || drop(in_flight));
             }
-            let in_flight = Arc::clone(&self.maintenance_in_flight);
-            executor.append_maintenance(&entry, move || drop(in_flight));
         }
+        self.update_disk_limit();
         executor.evictor.evict_if_due();
+    }
+
+    /// Appends a new disk limit if the members' capacities have changed.
+    ///
+    /// An earlier limit can wait behind a slow command for seconds. Its correction is appended without waiting for it,
+    /// because the writes that are queued meanwhile would otherwise be checked against the outdated limit.
+    fn update_disk_limit(&mut self) {
+        let Node { me, replicated, queue, limits, .. } = &**self.node;
+        self.disk_limits_in_flight.retain(|limit| limit.strong_count() > 0);
+        let newest = self.disk_limits_in_flight.last().and_then(Weak::upgrade);
+        let logged = newest.map_or_else(|| limits.capacity.state.disk_limit(), |limit| *limit);
+
+        if let Some(entry @ Maintenance::DiskLimit(limit)) =
+            limits.disk_limit_entry(logged, *me, replicated)
+        {
+            let in_flight = Arc::new(limit);
+            self.disk_limits_in_flight.push(Arc::downgrade(&in_flight));
+            queue.executor.append_maintenance(&entry, move || drop(in_flight));
+        }
     }
 
     /// Updates the replica's [`Freshness`]. If this is group 1, and the replica has been unable to receive entries for

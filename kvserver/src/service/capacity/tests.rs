@@ -4,6 +4,7 @@ use std::sync::mpsc;
 use std::thread::sleep;
 
 use oarlock_keyspace::Answer;
+use oarlock_storage::MemoryRoom;
 
 use super::*;
 use crate::server::tests::{Cluster, append, steady};
@@ -56,26 +57,58 @@ fn the_disk_limit_is_that_of_a_majority_and_exists_only_near_the_state() {
     assert_eq!(entry(&[9, 9, 9], unwanted), Some(Maintenance::DiskLimit(None)));
 }
 
-#[virtual_time::test]
-fn a_disk_limit_that_waits_behind_a_slow_command_is_corrected_before_later_writes() {
-    let large = Capacity::new(4 * GIB, 100 * GIB);
+fn large() -> Capacity {
+    Capacity::new(4 * GIB, 100 * GIB)
+}
+
+/// Blocks the leader's applier until the returned sender is dropped. Meanwhile, the disks of a majority become full, so
+/// the leader appends a disk limit that it cannot apply yet.
+fn lower_the_limit_behind_a_slow_command(cluster: &Cluster) -> mpsc::Sender<()> {
     let full = Capacity::new(4 * GIB, 0);
-    let cluster = Cluster::new(3, steady());
     let leader = &cluster.servers[cluster.leader()];
-    cluster.servers.iter().for_each(|server| server.set_capacity(large));
+    cluster.servers.iter().for_each(|server| server.set_capacity(large()));
     cluster.servers[cluster.a_follower()].set_capacity(full);
     leader.client().execute(append("k", "v")).unwrap();
     sleep(2 * IDLE_ROUND_INTERVAL);
 
-    // The applier is busy until `release` is dropped. Meanwhile, the disks of a majority are full for a moment.
     let (release, released) = mpsc::channel::<()>();
     leader.replicated().read_with(move |_| _ = released.recv());
     let last_index = leader.status().last_index;
     leader.set_capacity(full);
     sleep(ROUND_INTERVAL);
     assert!(leader.status().last_index > last_index, "no limit was appended");
-    leader.set_capacity(large);
+    release
+}
+
+#[virtual_time::test]
+fn a_disk_limit_that_waits_behind_a_slow_command_is_corrected_before_later_writes() {
+    let cluster = Cluster::new(3, steady());
+    let leader = &cluster.servers[cluster.leader()];
+    let release = lower_the_limit_behind_a_slow_command(&cluster);
+    leader.set_capacity(large());
     sleep(ROUND_INTERVAL);
+
+    drop(release);
+    assert_eq!(leader.client().execute(append("k", "w")).unwrap()[0], Answer::Integer(2));
+}
+
+#[virtual_time::test]
+fn a_correction_of_the_disk_limit_is_repeated_if_the_log_had_no_space_for_it() {
+    let cluster = Cluster::new(3, steady());
+    let leader = &cluster.servers[cluster.leader()];
+    let release = lower_the_limit_behind_a_slow_command(&cluster);
+
+    // The followers notice their full disks at the next entry. From then on, the leader refuses to append.
+    cluster.set_room_of_followers(MemoryRoom::Reserve);
+    let executor = &cluster.node(cluster.leader()).queue.executor;
+    executor.append_maintenance(&Maintenance::DropPieces, || ());
+    sleep(ROUND_INTERVAL);
+    let last_index = leader.status().last_index;
+    leader.set_capacity(large());
+    sleep(ROUND_INTERVAL);
+    assert_eq!(leader.status().last_index, last_index, "the log has accepted the correction");
+    cluster.set_room_of_followers(MemoryRoom::Enough);
+    sleep(2 * ROUND_INTERVAL);
 
     drop(release);
     assert_eq!(leader.client().execute(append("k", "w")).unwrap()[0], Answer::Integer(2));
