@@ -74,6 +74,8 @@ pub(super) struct Client {
     role: Role,
     /// Whether it has sent `SUBSCRIBE` or `SSUBSCRIBE`.
     pub(super) is_subscriber: bool,
+    /// Whether it sends writes whose replies are too large for its session.
+    pub(super) has_large_replies: bool,
     /// The name of the last command, if that was sent alone and its reply is read at once.
     last_command: Option<String>,
     /// When it has last sent commands.
@@ -102,6 +104,7 @@ impl Client {
             last_command: None,
             role: Role::Ordinary,
             is_subscriber: false,
+            has_large_replies: false,
             sent_at: now,
             alive_at: now,
         }
@@ -260,12 +263,20 @@ impl Client {
                 own_excuse.or_else(|| self.world.excuse(Excuse::RemovedGroup, since..elapsed()))
             }
             Some(Failure::Error(error)) if error.starts_with("UNKNOWNRESULT the command may") => {
-                own_excuse.or_else(|| self.world.write_outlived_group(since..elapsed()))
+                own_excuse
+                    .or_else(|| self.world.write_outlived_group(since..elapsed()))
+                    .or_else(|| self.displaced_reply())
             }
             _ => own_excuse,
         };
         let command = self.last_command.as_deref().unwrap_or("a command");
         availability::check(self.world, self.node, command, since, failure, own_excuse);
+    }
+
+    /// Returns an `Excuse` if the replicas may have lost the reply to the last command, because of other large replies.
+    pub(super) fn displaced_reply(&self) -> Option<Excuse> {
+        let World { large_replies, plan, .. } = self.world;
+        large_replies.excuse(plan, self.sent_at..elapsed()).filter(|_| self.has_large_replies)
     }
 
     fn outcome_of(&self, error: String) -> Outcome {

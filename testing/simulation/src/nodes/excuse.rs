@@ -25,6 +25,9 @@ pub(super) enum Excuse {
     RemovedGroup,
     /// A write was still crossing a congested link 5 s after its group was removed. This excuses only `UNKNOWNRESULT`.
     DeletedGroup,
+    /// The large reply to a write was displaced by others before a retry asked for it. This excuses only
+    /// `UNKNOWNRESULT`, and only for such a write.
+    DisplacedReply,
     /// A gateway with restricted permissions does not hedge a change of settings while its link is congested.
     RestrictedGateway,
     /// Several links of one node are cut, so it may reach no other replica of a group. This excuses only a delay of
@@ -48,6 +51,7 @@ impl Excuse {
             }
             Self::RemovedGroup => "A removed group keeps its last messages for 5 s",
             Self::DeletedGroup => "A removed group is deleted after 5 s",
+            Self::DisplacedReply => "a large reply that exceeds [a separate limit]",
             Self::RestrictedGateway => "if a node or a link fails. It may also fail with",
             Self::UnreachableGroup => "if the node reaches none of the group's other replicas",
         }
@@ -72,6 +76,7 @@ mod tests {
             FullDisks,
             RemovedGroup,
             DeletedGroup,
+            DisplacedReply,
             RestrictedGateway,
             UnreachableGroup,
         ];

@@ -33,6 +33,7 @@ mod excuse;
 mod faults;
 pub(crate) mod features;
 pub(crate) mod known_bugs;
+mod large_replies;
 mod long_script;
 mod machines;
 #[cfg(feature = "mistakes")]

@@ -17,6 +17,7 @@ use super::coverage::Activity;
 use super::excuse::Excuse;
 use super::features::Feature;
 use super::known_bugs::KnownBug;
+use super::large_replies::LargeReplies;
 use super::plan::{Plan, is_gateway, workload_at};
 use crate::engine::counters::{Counter, Counters};
 use crate::engine::invariant::{Checks, Invariant};
@@ -128,6 +129,7 @@ pub(super) struct World {
     /// A workload holds this lock while it has `maxmemory` set.
     pub(super) maxmemory_turn: Mutex<()>,
     pub(super) activity: Activity,
+    pub(super) large_replies: LargeReplies,
     /// When the workloads began.
     began_at: OnceLock<Duration>,
     /// The periods during which each temporary excuse applied.
@@ -147,6 +149,7 @@ impl World {
             violations: Mutex::default(),
             maxmemory_turn: Mutex::default(),
             activity: Activity::default(),
+            large_replies: LargeReplies::default(),
             began_at: OnceLock::new(),
             excuses: Mutex::default(),
             phase: AtomicU8::new(Phase::Faults as u8),
@@ -423,7 +426,7 @@ impl OpenExcuse<'_> {
     }
 }
 
-fn overlap(one: &Range<Duration>, other: &Range<Duration>) -> bool {
+pub(super) fn overlap(one: &Range<Duration>, other: &Range<Duration>) -> bool {
     one.start <= other.end && other.start <= one.end
 }
 

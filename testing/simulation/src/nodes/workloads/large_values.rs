@@ -40,9 +40,12 @@ pub(super) fn run_writes(world: &'static World) {
     let value = large_value(world);
     load(world, vec!["SET".to_owned(), key.clone(), value.clone()]);
 
-    at_every_front(world, &value, |client| match world.below(8) {
-        0 => client.ask_words(&["GETSET", &key, &value]),
-        _ => client.ask_words(&["EVAL", COUNT_AND_GET, "2", &key, &format!("{key}.count")]),
+    at_every_front(world, &value, |client| {
+        client.has_large_replies = true;
+        world.large_replies.track(value.len(), || match world.below(8) {
+            0 => client.ask_words(&["GETSET", &key, &value]),
+            _ => client.ask_words(&["EVAL", COUNT_AND_GET, "2", &key, &format!("{key}.count")]),
+        })
     });
 }
 

@@ -41,6 +41,7 @@ pub(super) fn run(world: &'static World) {
 
 fn work(world: &'static World, node: Host) {
     let mut client = Client::new(world, node);
+    client.has_large_replies = true;
     while world.has_faults() {
         thread::sleep(time_to_beat());
 
@@ -50,7 +51,7 @@ fn work(world: &'static World, node: Host) {
         let is_new = |fault| world.start_of(fault, now).is_some_and(|at| now < at + NOTICE_MAX);
         let mut faults = world.faults_during(now..now).into_iter();
         if faults.any(|fault| ends_other_node(fault, node) && is_new(fault)) {
-            ask(world, &mut client);
+            world.large_replies.track(SCRIPTS * REPLY_BYTES, || ask(world, &mut client));
         } else if !client.is_connected() {
             client.ask("PING");
         }
@@ -84,7 +85,7 @@ fn ask(world: &World, client: &mut Client) {
             faults.into_iter().all(|fault| ends_other_node(fault, client.node));
         if is_own_node_healthy && now < sent_at + REQUEST_TIMEOUT && !world.plan.changes_groups() {
             world.require_unless(
-                world.slowdown(sent_at..now),
+                world.slowdown(sent_at..now).or_else(|| client.displaced_reply()),
                 Invariant::LongRepliesOutlastLeaders,
                 outcome != Outcome::Unknown,
                 || {
