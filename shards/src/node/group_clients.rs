@@ -253,7 +253,7 @@ impl GroupClients {
     /// there is no client for the group's last bootstrap, the subscribers are disconnected instead.
     pub(super) fn prepare_drains(&self) {
         self.view.take_departures(|Departure { group, first_generation }| {
-            match self.client_of_founding(group, first_generation) {
+            match first_generation.and_then(|it| self.client_of_founding(group, it)) {
                 Some(client) => client.count_subscribers(),
                 None => self.on_missed_events(
                     "a group was added and removed again while this node was lagging",

@@ -468,6 +468,9 @@ impl ShardState for GroupShardState {
             return Err(format!("it belongs to {}, not to {group}", state.group.ownership.group));
         }
 
+        if group == FIRST {
+            self.view.note_skipped_groups(&state.controller);
+        }
         self.state = state;
         self.publish();
         Ok(())

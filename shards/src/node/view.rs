@@ -43,6 +43,15 @@ impl View {
         self.groups().into_iter().filter(|group| self.is_open(*group)).collect()
     }
 
+    /// The groups that have been removed in the `newer` state, without being open or removed in this view. Such a group
+    /// may have opened in between, so this process may have missed its events.
+    pub(super) fn skipped_groups(&self, newer: &ClusterController) -> Vec<GroupId> {
+        let open = self.open_groups();
+        let was_followed = |group| open.contains(&group) || self.controller.has_left(group);
+        let groups = (FIRST.0..=newer.last_group).map(GroupId);
+        groups.filter(|&group| newer.has_left(group) && !was_followed(group)).collect()
+    }
+
     /// Whether `group` may be given slots.
     pub(super) fn is_open(&self, group: GroupId) -> bool {
         self.controller.is_open(group)
@@ -161,11 +170,12 @@ impl PollInterval {
     }
 }
 
-/// A group that was open, and has left the cluster.
+/// A group that was or may have been open, and has left the cluster.
 #[derive(Debug)]
 pub(super) struct Departure {
     pub(super) group: GroupId,
-    pub(super) first_generation: u16,
+    /// Identifies the bootstrap after which the group opened. `None` if this node has not seen the group open.
+    pub(super) first_generation: Option<u16>,
 }
 
 /// The current [`View`]. The groups' appliers update it, and all other threads read it.
@@ -235,11 +245,19 @@ impl SharedView {
         let before = self.get();
         let left = before.open_groups().into_iter().filter(|group| controller.has_left(*group));
         let departure =
-            |group| Departure { group, first_generation: before.first_generation(group) };
+            |group| Departure { group, first_generation: Some(before.first_generation(group)) };
         self.departures.lock().unwrap_or_else(PoisonError::into_inner).extend(left.map(departure));
 
         self.update(|view| view.controller = Arc::new(controller));
         self.wake_watchers();
+    }
+
+    /// Must be called before `controller` is published, if it comes from a snapshot. Log entries show every group
+    /// opening before it is removed, but a snapshot can skip both steps.
+    pub(super) fn note_skipped_groups(&self, controller: &ClusterController) {
+        let skipped = self.get().skipped_groups(controller).into_iter();
+        let departures = skipped.map(|group| Departure { group, first_generation: None });
+        self.departures.lock().unwrap_or_else(PoisonError::into_inner).extend(departures);
     }
 
     /// Passes each queued removal of a group to `act`, exactly once. The queue stays locked while `act` runs. So when

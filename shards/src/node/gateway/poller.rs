@@ -250,11 +250,7 @@ impl NodePoller {
         }
 
         let controller = ClusterController { oversight: state.clone(), ..controller.clone() };
-        let was_followed = |group: &GroupId| {
-            before.open_groups().contains(group) || before.controller.has_left(*group)
-        };
-        let groups = (FIRST.0..=controller.last_group).map(GroupId);
-        for group in groups.filter(|group| controller.has_left(*group) && !was_followed(group)) {
+        for group in before.skipped_groups(&controller) {
             self.catch_up_with_missed(&before, group);
         }
         self.clients.view.set_controller(controller);

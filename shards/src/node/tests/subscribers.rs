@@ -3,13 +3,17 @@
 
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use oarlock_kvserver::ExecuteError;
 use oarlock_kvserver::resp::{FrontEnd, RespListener, RespOptions};
+use oarlock_kvserver::sharding::ShardState;
 
 use super::nodes::{Node, Nodes, SECOND, WAIT_TIMEOUT};
+use crate::config::{Change, FIRST};
 use crate::controller::cluster::ClusterController;
+use crate::node::shard_state::GroupShardState;
+use crate::node::view::SharedView;
 
 struct Subscriber {
     stream: BufReader<TcpStream>,
@@ -51,6 +55,17 @@ fn leave(node: &Node) {
     node.groups
         .view
         .set_controller(ClusterController { last_group: SECOND.0, ..ClusterController::new() });
+}
+
+/// Like [`leave`], but the node learns of the removal from a snapshot of group 1.
+fn leave_in_a_snapshot(node: &Node) {
+    let mut controller = ClusterController { last_group: SECOND.0, ..ClusterController::new() };
+    for change in [Change::join(SECOND, ["a:1"]), Change::Leave(vec![SECOND])] {
+        controller.placement.settled = controller.placement.settled.changed(&change).unwrap();
+    }
+    let leader = GroupShardState::with_controller(FIRST, controller, SharedView::unwatched());
+    let mut follower = GroupShardState::new(FIRST, Arc::clone(&node.groups.view));
+    follower.restore(&leader.snapshot_extension()).unwrap();
 }
 
 fn catch_up(node: &Node) -> Result<(), ExecuteError> {
@@ -103,6 +118,36 @@ fn subscribers_are_disconnected_if_a_group_was_opened_and_removed_between_two_po
             open(node, first_generation);
         }));
     }
+}
+
+#[virtual_time::test]
+fn subscribers_are_disconnected_if_a_snapshot_skips_the_opening_and_removal_of_a_group() {
+    for has_seen_the_bootstrap in [false, true] {
+        let mut nodes = Nodes::start();
+        let mut subscriber = Subscriber::at(nodes.node(1));
+        if has_seen_the_bootstrap {
+            nodes.want_second_group(1);
+        }
+        let node = nodes.node(1);
+        node.update_clients();
+
+        leave_in_a_snapshot(node);
+        node.update_clients();
+        assert!(!subscriber.is_answered("PING", "pong"), "{has_seen_the_bootstrap}");
+    }
+}
+
+#[virtual_time::test]
+fn a_snapshot_disconnects_no_subscriber_for_a_removal_that_the_node_has_already_seen() {
+    let mut nodes = Nodes::start();
+    let node = nodes.node(1);
+    leave_in_a_snapshot(node);
+    catch_up(node).unwrap();
+    let mut subscriber = Subscriber::at(node);
+
+    leave_in_a_snapshot(node);
+    node.update_clients();
+    assert!(subscriber.is_answered("PING", "pong"));
 }
 
 #[virtual_time::test]
