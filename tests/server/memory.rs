@@ -95,7 +95,9 @@ fn a_node_returns_freed_memory_that_lies_between_blocks_in_use() {
     let resident_kib = || cluster.process(1).unwrap().status_field("RssAnon").unwrap();
     let begin_transactions = || -> Vec<_> {
         let mut clients: Vec<_> = (0..CLIENTS).map(|_| redis_at(cluster.client_addr(1))).collect();
-        clients.iter_mut().for_each(|client| execute(client, "MULTI"));
+        for client in &mut clients {
+            execute(client, "MULTI");
+        }
         clients
     };
 
