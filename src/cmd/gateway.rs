@@ -108,6 +108,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let _logging = logging::start(&args.log).context("cannot start the logging thread")?;
     let config = args.config()?;
     open_files::raise();
+    memory::start_trimming();
 
     stop::at_requests(handle.clone(), args.stop_with_stdin, true)
         .context("cannot listen for signals")?;

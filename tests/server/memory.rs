@@ -103,7 +103,8 @@ fn a_node_returns_freed_memory_that_lies_between_blocks_in_use() {
 
     // The node holds the commands of open transactions in memory. Those of the two sets of clients alternate on its
     // heap, so disconnecting one set leaves holes.
-    let (mut leaving, mut staying) = (begin_transactions(), begin_transactions());
+    let mut leaving = begin_transactions();
+    let mut staying = begin_transactions();
     for _ in 0..COMMANDS {
         for (clients, bytes) in [(&mut leaving, LARGE_BYTES), (&mut staying, LARGE_BYTES / 16)] {
             for client in clients {

@@ -35,6 +35,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
     warn_of_ignored_variables(&config);
     open_files::raise();
+    memory::start_trimming();
 
     logging::name_node(handle.clone(), !group_dirs(&args.dir).is_empty());
     // If the parent process exits during startup, a node with a fixed membership finishes starting before it stops. A

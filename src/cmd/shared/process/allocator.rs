@@ -56,14 +56,19 @@ pub(super) fn economise(memory_bytes: u64, has_address_limit: bool) {
 /// reconnection of a peer starts a thread, which may fill another arena with log entries. Without trimming, a node with
 /// 30 MiB in use grows to hundreds of MiB within an hour of failovers.
 pub(super) fn start_trimming() {
-    // The process works correctly without this thread, so a limit on threads does not keep it from starting.
-    let _ = Thread::optional("malloc-trim").spawn_detached(|| {
+    let started = Thread::optional("malloc-trim").spawn_detached(|| {
         loop {
             std::thread::sleep(TRIM_INTERVAL);
             // SAFETY: `malloc_trim` takes no pointer, and holds each arena's lock while it releases that arena's pages.
             unsafe { libc::malloc_trim(0) };
         }
     });
+    if let Err(error) = started {
+        log::warn!(
+            "cannot start the thread that returns free memory to the system: {error}. The process will use more \
+             memory than it needs. Raise its limit on threads, and restart it"
+        );
+    }
 }
 
 /// Gives threads small stacks. Must be called before any thread is started.

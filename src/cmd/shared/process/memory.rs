@@ -14,12 +14,15 @@ pub(crate) fn settle(given_bytes: Option<usize>) -> Watch {
     if memory::reservable().is_some() {
         super::allocator::shrink_stacks();
     }
-    let watch = memory::watch(|| {
+    memory::watch(|| {
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         super::allocator::economise(memory::limit().bytes, memory::has_address_limit());
-    });
-    // This thread starts last, because the settings above limit the size of its stack and its use of an arena.
+    })
+}
+
+/// Returns free memory to the system regularly from now on. Call this once logging has started, because a failure is
+/// only logged.
+pub(crate) fn start_trimming() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     super::allocator::start_trimming();
-    watch
 }
