@@ -274,9 +274,13 @@ impl Client {
     }
 
     /// Returns an `Excuse` if the replicas may have lost the reply to the last command, because of other large replies.
+    /// Without a fault nothing is retried, so the loss cannot show.
     pub(super) fn displaced_reply(&self) -> Option<Excuse> {
-        let World { large_replies, plan, .. } = self.world;
-        large_replies.excuse(plan, self.sent_at..elapsed()).filter(|_| self.has_large_replies)
+        let time = self.sent_at..elapsed();
+        if !self.has_large_replies || availability::is_healthy(self.world, time.clone()) {
+            return None;
+        }
+        self.world.large_replies.excuse(&self.world.plan, time)
     }
 
     fn outcome_of(&self, error: String) -> Outcome {

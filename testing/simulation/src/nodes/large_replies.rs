@@ -12,6 +12,9 @@ use super::features::Feature;
 use super::plan::Plan;
 use super::world::overlap;
 
+/// A session holds replies of this total size. A reply that does not fit moves to the cache.
+pub(super) const SESSION_BYTES: usize = 1 << 20;
+
 /// The size of the cache at nodes with little memory. At other nodes, the workloads cannot fill it.
 const SMALL_CACHE_BYTES: usize = 8 << 20;
 

@@ -9,6 +9,7 @@ use oarlock_kernel::{Host, elapsed};
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 use crate::nodes::client::{Client, Clients, Outcome, TAGS};
+use crate::nodes::large_replies::SESSION_BYTES;
 use crate::nodes::world::{World, name_of};
 
 /// The hash has this many fields, or fewer if their total size would exceed [`HASH_BYTES_MAX`].
@@ -41,7 +42,7 @@ pub(super) fn run_writes(world: &'static World) {
     load(world, vec!["SET".to_owned(), key.clone(), value.clone()]);
 
     at_every_front(world, &value, |client| {
-        client.has_large_replies = true;
+        client.has_large_replies = value.len() > SESSION_BYTES;
         world.large_replies.track(value.len(), || match world.below(8) {
             0 => client.ask_words(&["GETSET", &key, &value]),
             _ => client.ask_words(&["EVAL", COUNT_AND_GET, "2", &key, &format!("{key}.count")]),
