@@ -90,6 +90,17 @@ impl Messages {
         Ok(())
     }
 
+    /// Counts the messages that may have been published since `subscription` was confirmed, and that it has not
+    /// received yet.
+    pub fn backlog(&self, subscription: &Subscription) -> usize {
+        let is_outstanding = |(number, message): &(usize, &Publication)| {
+            message.sent_at > subscription.confirmed_at
+                && message.outcome != Outcome::Refused
+                && !subscription.received.contains(number)
+        };
+        self.0.iter().enumerate().filter(is_outstanding).count()
+    }
+
     /// Runs all checks on a subscriber's connection after it has ended. `numbers` lists the messages that the
     /// connection received, in order. `pinged_at` is when it sent its last `PING` that got a reply. Every message whose
     /// `PUBLISH` was acknowledged before that time must have arrived.
@@ -213,6 +224,19 @@ mod tests {
         assert_eq!(verdict(&["abcrd"], 40, false), "INVENTED");
         assert_eq!(verdict(&["oabcd"], 40, false), "OLD");
         assert_eq!(verdict(&["abbcd"], 40, false), "TWICE");
+    }
+
+    #[test]
+    fn the_backlog_leaves_out_earlier_refused_and_received_messages() {
+        let at = Duration::from_secs;
+        let mut messages = Messages::default();
+        let [_earlier, refused, received, _outstanding] =
+            [1, 10, 11, 12].map(|second| messages.record_sent(at(second)));
+        messages.record_outcome(refused, Outcome::Refused);
+        let mut subscription = Subscription { confirmed_at: at(6), ..Subscription::new(at(5)) };
+        messages.check_received(&mut subscription, received).unwrap();
+
+        assert_eq!(messages.backlog(&subscription), 1);
     }
 
     #[test]

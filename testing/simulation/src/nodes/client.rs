@@ -259,9 +259,9 @@ impl Client {
             Role::Victim(excuse) => Some(excuse),
         };
         let own_excuse = match failure {
-            Some(Failure::ClosedConnection) if self.is_subscriber => {
-                own_excuse.or_else(|| self.world.excuse(Excuse::RemovedGroup, since..elapsed()))
-            }
+            Some(Failure::ClosedConnection) if self.is_subscriber => own_excuse
+                .or_else(|| self.world.excuse(Excuse::RemovedGroup, since..elapsed()))
+                .or_else(|| self.world.excuse(Excuse::MessageBacklog, since..elapsed())),
             Some(Failure::Error(error)) if error.starts_with("UNKNOWNRESULT the command may") => {
                 own_excuse
                     .or_else(|| self.world.write_outlived_group(since..elapsed()))

@@ -23,6 +23,9 @@ pub(super) enum Excuse {
     FullDisks,
     /// A group was removed while links were congested. This excuses only the disconnection of subscribers.
     RemovedGroup,
+    /// A gateway on congested links has fallen behind by more messages than the replicas keep. This excuses only the
+    /// disconnection of subscribers.
+    MessageBacklog,
     /// A write was still crossing a congested link 5 s after its group was removed. This excuses only `UNKNOWNRESULT`.
     DeletedGroup,
     /// The large reply to a write was displaced by others before a retry asked for it. This excuses only
@@ -50,6 +53,7 @@ impl Excuse {
                 "While full disks make the group answer writes with `MISCONF`, reads go on"
             }
             Self::RemovedGroup => "A removed group keeps its last messages for 5 s",
+            Self::MessageBacklog => "A gateway or node can fall only so far behind",
             Self::DeletedGroup => "A removed group is deleted after 5 s",
             Self::DisplacedReply => "a large reply that exceeds [a separate limit]",
             Self::RestrictedGateway => "if a node or a link fails. It may also fail with",
@@ -75,6 +79,7 @@ mod tests {
             KilledClient,
             FullDisks,
             RemovedGroup,
+            MessageBacklog,
             DeletedGroup,
             DisplacedReply,
             RestrictedGateway,

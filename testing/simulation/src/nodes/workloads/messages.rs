@@ -28,6 +28,12 @@ const DELAY_MAX: Duration = secs(6);
 /// after it.
 const PONG_MAX: Duration = secs(40);
 
+/// The longest time for which a subscriber listens before it repeats its checks.
+const LISTEN_MAX: Duration = millis(500);
+
+/// Each replica keeps its newest messages up to this total size.
+const KEPT_BYTES: usize = 16 << 20;
+
 struct Messages {
     world: &'static World,
     /// The channel for `PUBLISH`. The shard channels for `SPUBLISH` have the same name, combined with a hash tag.
@@ -163,7 +169,8 @@ impl Messages {
         let mut is_last_ping = false;
 
         loop {
-            match listen(client, millis(500)) {
+            self.excuse_large_backlog(&subscriber);
+            match listen(client, LISTEN_MAX) {
                 Heard::Message { channel, text } => self.take(&mut subscriber, &channel, &text),
                 Heard::Pong => {
                     self.check_gaps(None, &subscriber, pinged_at.take().expect("a PING was sent"));
@@ -208,6 +215,19 @@ impl Messages {
             }
         }
         self.orders.lock().push(subscriber.received);
+    }
+
+    /// Permits the disconnection of subscribers until the next check, if the gateway of `subscriber` may need messages
+    /// that the replicas no longer have.
+    fn excuse_large_backlog(&self, subscriber: &Subscriber) {
+        if !is_gateway(subscriber.node) || !self.world.plan.may_congest_links() {
+            return;
+        }
+        let messages = self.sent.lock().backlog(&subscriber.subscription);
+        if messages * self.padding.len() > KEPT_BYTES {
+            note(format_args!("{} is {messages} messages behind", name_of(subscriber.node)));
+            self.world.begin_excuse(Excuse::MessageBacklog).end_in(LISTEN_MAX);
+        }
     }
 
     fn take(&self, subscriber: &mut Subscriber, channel: &str, text: &str) {
