@@ -14,9 +14,15 @@ pub struct Messages(Vec<Publication>);
 struct Publication {
     sent_at: Duration,
     outcome: Outcome<Duration>,
+    /// Whether any subscriber has received the message.
+    is_delivered: bool,
 }
 
 impl Publication {
+    fn is_known_to_be_committed(&self) -> bool {
+        self.is_delivered || matches!(self.outcome, Outcome::Acknowledged(_))
+    }
+
     fn was_acknowledged_before(&self, time: Duration) -> bool {
         matches!(self.outcome, Outcome::Acknowledged(at) if at < time)
     }
@@ -42,13 +48,18 @@ impl Subscription {
 impl Messages {
     /// Records a message that is about to be published, and returns its number.
     pub fn record_sent(&mut self, sent_at: Duration) -> usize {
-        self.0.push(Publication { sent_at, outcome: Outcome::Unknown });
+        self.0.push(Publication { sent_at, outcome: Outcome::Unknown, is_delivered: false });
         self.0.len() - 1
     }
 
     /// Records the reply to the `PUBLISH` of message `number`, with the time of an acknowledgement.
     pub fn record_outcome(&mut self, number: usize, outcome: Outcome<Duration>) {
         self.0[number].outcome = outcome;
+    }
+
+    /// Records that some subscriber has received message `number`.
+    pub fn record_delivery(&mut self, number: usize) {
+        self.0[number].is_delivered = true;
     }
 
     /// Adds message `number` to `subscription`. The message must have been published, must not predate
@@ -90,12 +101,19 @@ impl Messages {
         Ok(())
     }
 
-    /// Counts the messages that may have been published since `subscription` was confirmed, and that it has not
-    /// received yet.
+    /// Checks that `subscription` has not skipped a message that must precede one that it has received. This holds only
+    /// if one group orders all of its messages.
+    pub fn check_none_skipped(&self, subscription: &Subscription) -> Result<(), String> {
+        let newest = subscription.received.iter().map(|&number| self.0[number].sent_at).max();
+        self.check_no_gap(subscription, newest.unwrap_or_default())
+    }
+
+    /// Counts the messages that were published since `subscription` was confirmed, and that it has not received yet. A
+    /// message that may still be on its way to the leader, or may be lost, does not count.
     pub fn backlog(&self, subscription: &Subscription) -> usize {
         let is_outstanding = |(number, message): &(usize, &Publication)| {
             message.sent_at > subscription.confirmed_at
-                && message.outcome != Outcome::Refused
+                && message.is_known_to_be_committed()
                 && !subscription.received.contains(number)
         };
         self.0.iter().enumerate().filter(is_outstanding).count()
@@ -227,16 +245,36 @@ mod tests {
     }
 
     #[test]
-    fn the_backlog_leaves_out_earlier_refused_and_received_messages() {
+    fn the_backlog_counts_only_committed_messages_that_the_subscriber_still_awaits() {
         let at = Duration::from_secs;
         let mut messages = Messages::default();
-        let [_earlier, refused, received, _outstanding] =
-            [1, 10, 11, 12].map(|second| messages.record_sent(at(second)));
-        messages.record_outcome(refused, Outcome::Refused);
+        let [earlier, _unknown, received, acknowledged, delivered_elsewhere] =
+            [1, 10, 11, 12, 13].map(|second| messages.record_sent(at(second)));
+        for number in [earlier, received, acknowledged] {
+            messages.record_outcome(number, Outcome::Acknowledged(at(20)));
+        }
+        messages.record_delivery(delivered_elsewhere);
         let mut subscription = Subscription { confirmed_at: at(6), ..Subscription::new(at(5)) };
         messages.check_received(&mut subscription, received).unwrap();
 
-        assert_eq!(messages.backlog(&subscription), 1);
+        assert_eq!(messages.backlog(&subscription), 2);
+    }
+
+    #[test]
+    fn a_subscriber_may_lack_the_last_messages_but_not_an_earlier_one() {
+        let at = Duration::from_secs;
+        let mut messages = Messages::default();
+        let [first, _second, third] = [10, 20, 30].map(|second| {
+            let number = messages.record_sent(at(second));
+            messages.record_outcome(number, Outcome::Acknowledged(at(second + 1)));
+            number
+        });
+        let mut subscription = Subscription { confirmed_at: at(6), ..Subscription::new(at(5)) };
+
+        messages.check_received(&mut subscription, first).unwrap();
+        assert_eq!(messages.check_none_skipped(&subscription), Ok(()));
+        messages.check_received(&mut subscription, third).unwrap();
+        assert!(messages.check_none_skipped(&subscription).is_err());
     }
 
     #[test]

@@ -261,7 +261,7 @@ impl Client {
         let own_excuse = match failure {
             Some(Failure::ClosedConnection) if self.is_subscriber => own_excuse
                 .or_else(|| self.world.excuse(Excuse::RemovedGroup, since..elapsed()))
-                .or_else(|| self.world.excuse(Excuse::MessageBacklog, since..elapsed())),
+                .or_else(|| self.world.excuse(Excuse::MessageBacklog(self.node), since..elapsed())),
             Some(Failure::Error(error)) if error.starts_with("UNKNOWNRESULT the command may") => {
                 own_excuse
                     .or_else(|| self.world.write_outlived_group(since..elapsed()))

@@ -4,6 +4,8 @@
 //! fail, that check names the matching `Excuse`. A failure that `docs/guarantees.md` does not list as an exception is a
 //! bug in the product.
 
+use oarlock_kernel::Host;
+
 /// A reason for which a check may fail without a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Excuse {
@@ -23,9 +25,9 @@ pub(super) enum Excuse {
     FullDisks,
     /// A group was removed while links were congested. This excuses only the disconnection of subscribers.
     RemovedGroup,
-    /// A gateway on congested links has fallen behind by more messages than the replicas keep. This excuses only the
-    /// disconnection of subscribers.
-    MessageBacklog,
+    /// This gateway has slow links, and may have fallen behind by more messages than the replicas keep. This excuses
+    /// only the disconnection of its own subscribers.
+    MessageBacklog(Host),
     /// A write was still crossing a congested link 5 s after its group was removed. This excuses only `UNKNOWNRESULT`.
     DeletedGroup,
     /// The large reply to a write was displaced by others before a retry asked for it. This excuses only
@@ -53,7 +55,7 @@ impl Excuse {
                 "While full disks make the group answer writes with `MISCONF`, reads go on"
             }
             Self::RemovedGroup => "A removed group keeps its last messages for 5 s",
-            Self::MessageBacklog => "A gateway or node can fall only so far behind",
+            Self::MessageBacklog(_) => "Replicas keep only their most recent messages",
             Self::DeletedGroup => "A removed group is deleted after 5 s",
             Self::DisplacedReply => "a large reply that exceeds [a separate limit]",
             Self::RestrictedGateway => "if a node or a link fails. It may also fail with",
@@ -65,6 +67,7 @@ impl Excuse {
 #[cfg(test)]
 mod tests {
     use super::Excuse::*;
+    use super::Host;
 
     #[test]
     fn every_excuse_is_quoted_from_the_guarantees_page() {
@@ -79,7 +82,7 @@ mod tests {
             KilledClient,
             FullDisks,
             RemovedGroup,
-            MessageBacklog,
+            MessageBacklog(Host::new(1)),
             DeletedGroup,
             DisplacedReply,
             RestrictedGateway,

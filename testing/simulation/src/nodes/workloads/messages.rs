@@ -17,6 +17,7 @@ use crate::engine::random::{millis, secs};
 use crate::nodes::availability::must_hide;
 use crate::nodes::client::{Client, Clients, TAGS};
 use crate::nodes::excuse::Excuse;
+use crate::nodes::features::Feature;
 use crate::nodes::plan::is_gateway;
 use crate::nodes::world::{Phase, World, name_of, note};
 
@@ -214,19 +215,21 @@ impl Messages {
                 is_last_ping = is_over;
             }
         }
+        self.check_none_skipped(&subscriber);
         self.orders.lock().push(subscriber.received);
     }
 
-    /// Permits the disconnection of subscribers until the next check, if the gateway of `subscriber` may need messages
-    /// that the replicas no longer have.
+    /// If the gateway of `subscriber` may need messages that the replicas no longer have, permits it to disconnect its
+    /// subscribers until the next check. The limit applies to each group, so with several groups, the sum that is
+    /// measured here is only an upper bound.
     fn excuse_large_backlog(&self, subscriber: &Subscriber) {
-        if !is_gateway(subscriber.node) || !self.world.plan.may_congest_links() {
+        if !is_gateway(subscriber.node) || !self.world.plan.has(Feature::SlowClientLinks) {
             return;
         }
         let messages = self.sent.lock().backlog(&subscriber.subscription);
         if messages * self.padding.len() > KEPT_BYTES {
             note(format_args!("{} is {messages} messages behind", name_of(subscriber.node)));
-            self.world.begin_excuse(Excuse::MessageBacklog).end_in(LISTEN_MAX);
+            self.world.begin_excuse(Excuse::MessageBacklog(subscriber.node)).end_in(LISTEN_MAX);
         }
     }
 
@@ -234,6 +237,9 @@ impl Messages {
         let number = text.strip_suffix(&self.padding).and_then(|number| number.parse().ok());
         let number: usize = number.expect("each message is a number with the padding");
         let result = self.sent.lock().check_received(&mut subscriber.subscription, number);
+        if result.is_ok() {
+            self.sent.lock().record_delivery(number);
+        }
         self.world.require(Invariant::SubscribersSeeOneOrder, result.is_ok(), || {
             format!("on {channel} at {}: {}", name_of(subscriber.node), result.unwrap_err())
         });
@@ -251,6 +257,16 @@ impl Messages {
             result.is_ok(),
             || format!("at {}: {}", name_of(subscriber.node), result.unwrap_err()),
         );
+    }
+
+    /// Checks a connection that has ended. Even if its disconnection is excused, it must not have skipped a message.
+    fn check_none_skipped(&self, subscriber: &Subscriber) {
+        if self.world.plan.groups == 1 && !self.world.plan.changes_groups() {
+            let result = self.sent.lock().check_none_skipped(&subscriber.subscription);
+            self.world.require(Invariant::SubscribersMissNothing, result.is_ok(), || {
+                format!("at {}: {}", name_of(subscriber.node), result.unwrap_err())
+            });
+        }
     }
 
     fn check_orders(&self) {
