@@ -344,6 +344,9 @@ fn a_full_disk_for_backups_is_no_reason_to_restart_a_node() {
         let log = fs::read_to_string(nodes.log_of(1)).ok()?;
         log.lines().find(|line| line.contains("backup has failed")).map(str::to_owned)
     })];
+    // A node serves one backup at a time, so the tools must not compete with the scheduled attempts.
+    drop(nodes);
+    let nodes = Nodes::start();
     for tool in ["backup", "export"] {
         let output =
             disks.run(&[tool, &format!("{backup_dir}/copy"), "--addr", &nodes.client_addr(2)]);

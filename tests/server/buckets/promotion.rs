@@ -190,10 +190,14 @@ fn the_fence_aborts_a_queued_transaction_and_ends_blocked_pops() {
 #[test]
 #[ignore = "needs garage"]
 fn the_fence_stops_the_subcommands_that_write_and_not_those_that_read() {
-    let mut site = Site::start(Kind::Garage, "--backup-every 2s");
+    // A node refuses an export while it makes a scheduled backup, so none may be due. With such a long period, a restart
+    // is the quickest way to make the nodes read the marker.
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(1);
     let (_standby, dir) = start_standby(&mut site);
+    (1..=3).for_each(|id| site.nodes.terminate(id));
     run_ok(&["promote", "--dir", &dir]);
+    (1..=3).for_each(|id| site.nodes.start_node(id));
     for id in 1..=3 {
         site.nodes.log(id).wait_for("A standby was promoted to cluster");
     }
