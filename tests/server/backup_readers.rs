@@ -184,8 +184,8 @@ fn an_archive_that_is_linked_to_another_disk_goes_on() {
 #[test]
 fn a_backup_by_hand_opens_to_the_group_only_if_the_directory_and_the_umask_allow_it() {
     let mut site = Site::new(0o700);
-    site.start(&program(), &["--no-archive"]);
-    // A node serves one backup at a time.
+    site.start(&program(), &["--no-archive", "--backup-every", "365d"]);
+    // A node serves one backup at a time, so wait for the only scheduled one.
     site.node.as_ref().unwrap().log().wait_for("made the backup");
     let addr = site.addrs.client.to_string();
     run_ok(&["group", "add", "--addr", &addr]);
