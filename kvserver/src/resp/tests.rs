@@ -509,6 +509,7 @@ fn a_stalled_node_serves_blocked_clients_from_the_leader_and_sends_other_clients
     observer.wait_for(FIND_MASTER, |reply| reply.starts_with("127.0.0.1"));
 }
 
+#[cfg(feature = "scripts")]
 #[virtual_time::test]
 fn a_worker_is_woken_while_the_messages_of_its_node_wait_for_a_change_of_users() {
     // With the long messages, the job is not in the first batch of the change feed.

@@ -4,7 +4,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread::sleep;
 use std::time::Duration;
 
-use oarlock_keyspace::{Op, Protocol};
+use oarlock_keyspace::Op;
 use oarlock_sessions::table::ClientId;
 
 use super::*;
@@ -237,11 +237,13 @@ fn reads_wait_for_each_of_several_writes_that_fall_into_doubt_one_after_another(
     assert_eq!(is_served, [false, false, true]);
 }
 
+#[cfg(feature = "scripts")]
 #[virtual_time::test]
 fn all_reads_wait_for_a_write_in_doubt_that_may_touch_unnamed_keys() {
     for command in ["FLUSHALL", "EVAL return 1 other"] {
         let words = command.split(' ').map(Into::into).collect();
-        let write = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+        let write =
+            Op::Command { db: 0, protocol: oarlock_keyspace::Protocol::Resp2, writes: true, words };
         let (cluster, leader, _) = cluster_with_write_in_doubt(vec![write]);
         assert!(cluster.servers[leader].client().execute(get("k")).is_err(), "{command}");
     }
