@@ -3,6 +3,7 @@
 //! Each outcome of each client goes through the check of [`availability`].
 
 use std::io::{self, BufRead as _, ErrorKind};
+use std::ops::Range;
 use std::time::Duration;
 
 use oarlock_cli::access::Connector;
@@ -18,6 +19,9 @@ use crate::engine::random::{millis, secs};
 
 /// A client closes its connection after this long without a reply.
 const SILENCE_MAX: Duration = secs(15);
+
+/// How long a node may lack a change of users or settings because it is still executing the longest script.
+const SETTINGS_LAG_MAX: Duration = secs(15);
 
 /// The prefixes of the errors that say that a command was not executed.
 const REFUSALS: [&str; 8] =
@@ -147,6 +151,14 @@ impl Client {
         self.receive()
     }
 
+    /// Like [`ask`](Self::ask), for a command that changes users or settings.
+    pub(super) fn change_settings(&mut self, text: &str) -> Outcome {
+        let may_be_stale = self.world.begin_excuse(Excuse::StaleSettings);
+        let outcome = self.ask(text);
+        may_be_stale.end_in(SETTINGS_LAG_MAX);
+        outcome
+    }
+
     /// Sends `lines` as one pipeline, and returns the outcome of the last.
     pub(super) fn ask_all(&mut self, lines: &[&str]) -> Outcome {
         let commands: Vec<Command> = lines.iter().map(|line| Command::from_text(line)).collect();
@@ -261,7 +273,8 @@ impl Client {
         let own_excuse = match failure {
             Some(Failure::ClosedConnection) if self.is_subscriber => own_excuse
                 .or_else(|| self.world.excuse(Excuse::RemovedGroup, since..elapsed()))
-                .or_else(|| self.world.excuse(Excuse::MessageBacklog(self.node), since..elapsed())),
+                .or_else(|| self.world.excuse(Excuse::MessageBacklog(self.node), since..elapsed()))
+                .or_else(|| self.stale_settings(since..elapsed())),
             Some(Failure::Error(error)) if error.starts_with("UNKNOWNRESULT the command may") => {
                 own_excuse
                     .or_else(|| self.world.write_outlived_group(since..elapsed()))
@@ -271,6 +284,13 @@ impl Client {
         };
         let command = self.last_command.as_deref().unwrap_or("a command");
         availability::check(self.world, self.node, command, since, failure, own_excuse);
+    }
+
+    /// Returns an `Excuse` if a long command may have kept this client's node from applying a recent change of users or
+    /// settings during `time`.
+    fn stale_settings(&self, time: Range<Duration>) -> Option<Excuse> {
+        let may_lag = !is_gateway(self.node) && self.world.long_command(time.clone()).is_some();
+        self.world.excuse(Excuse::StaleSettings, time).filter(|_| may_lag)
     }
 
     /// Returns an `Excuse` if the replicas may have lost the reply to the last command, because of other large replies.

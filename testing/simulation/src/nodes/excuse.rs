@@ -28,6 +28,9 @@ pub(super) enum Excuse {
     /// This gateway has slow links, and may have fallen behind by more messages than the replicas keep. This excuses
     /// only the disconnection of its own subscribers.
     MessageBacklog(Host),
+    /// Users or settings have changed, and a node may still be executing an earlier long command. This excuses only the
+    /// disconnection of subscribers at nodes.
+    StaleSettings,
     /// A write was still crossing a congested link 5 s after its group was removed. This excuses only `UNKNOWNRESULT`.
     DeletedGroup,
     /// The large reply to a write was displaced by others before a retry asked for it. This excuses only
@@ -56,6 +59,7 @@ impl Excuse {
             }
             Self::RemovedGroup => "A removed group keeps its last messages for 5 s",
             Self::MessageBacklog(_) => "Replicas keep only their most recent messages",
+            Self::StaleSettings => "Messages wait up to 2 s for a change to users or settings",
             Self::DeletedGroup => "A removed group is deleted after 5 s",
             Self::DisplacedReply => "a large reply that exceeds [a separate limit]",
             Self::RestrictedGateway => "if a node or a link fails. It may also fail with",
@@ -83,6 +87,7 @@ mod tests {
             FullDisks,
             RemovedGroup,
             MessageBacklog(Host::new(1)),
+            StaleSettings,
             DeletedGroup,
             DisplacedReply,
             RestrictedGateway,

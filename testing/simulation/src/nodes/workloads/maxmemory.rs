@@ -76,7 +76,7 @@ impl Limit {
     fn change(&mut self, policy: &str, bytes: usize) {
         let command = format!("CONFIG SET maxmemory-policy {policy} maxmemory {bytes}");
         loop {
-            let outcome = self.clients.any().ask(&command);
+            let outcome = self.clients.any().change_settings(&command);
             if outcome.is_done() {
                 break;
             }

@@ -24,7 +24,7 @@ pub(super) fn run(world: &'static World) {
     let mut writer = gateway.map(|gateway| Client::victim(world, gateway, Excuse::TakenPermission));
     let change = |rules: &str| {
         let outcome = Client::new(world, world.any_node())
-            .ask(&format!("ACL SETUSER {RESTRICTED_USER} {rules}"));
+            .change_settings(&format!("ACL SETUSER {RESTRICTED_USER} {rules}"));
         note(format_args!("the change to {rules} has got {outcome:?}"));
         outcome.is_done()
     };

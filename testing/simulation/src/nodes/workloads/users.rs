@@ -78,7 +78,7 @@ fn grant_and_revoke(world: &'static World, admins: &mut Clients, user: &str) {
     // Continue only if the user's creation was acknowledged. A creation with an unknown outcome could take effect after
     // the revocation, and grant the permissions again.
     let creation = format!("ACL SETUSER {user} on >{PASSWORD} ~* &* +@all");
-    if !admins.any().ask(&creation).is_done() {
+    if !admins.any().change_settings(&creation).is_done() {
         return world.pause(millis(100)..millis(300));
     }
     let channel = format!("{}{user}", world.pick(&TAGS));
@@ -93,7 +93,7 @@ fn grant_and_revoke(world: &'static World, admins: &mut Clients, user: &str) {
     world.pause(millis(10)..secs(4));
 
     let revocation = world.pick(&Revocation::ALL);
-    while !admins.any().ask(&revocation.command(user)).is_done() {
+    while !admins.any().change_settings(&revocation.command(user)).is_done() {
         world.pause(millis(10)..millis(100));
     }
     note(format_args!("{revocation:?} of {user} is answered"));
