@@ -177,12 +177,9 @@ struct Reading {
 #[derive(Default)]
 struct Search {
     asked: BTreeSet<Source>,
-    /// Those of them that have neither replied nor refused within `POLL_TIMEOUT`.
-    timed_out: BTreeSet<Source>,
-    /// Where to continue if events turn out to be lost. Some replicas may reply that they have already discarded events
-    /// after the cursor, and this is the highest index at which their feeds end. The cursor skips to this index if no
-    /// replica has the missing events.
-    short_feed_end: Option<Index>,
+    /// The replicas that have replied that they lack events after the cursor, and the index at which each one's feed
+    /// ends. The cursor skips to the highest of these if no replica has the missing events.
+    short_feeds: BTreeMap<Source, Index>,
 }
 
 impl State {
@@ -269,7 +266,6 @@ impl FeedReader {
             .take_if(|(source, at)| *at + POLL_TIMEOUT <= now && !transferring.contains(source))
         {
             reading.search.asked.insert(source);
-            reading.search.timed_out.insert(source);
         }
         drop(state);
         self.follow(now);
@@ -528,7 +524,7 @@ impl FeedReader {
         poll: FeedPoll,
         batch: Option<&FeedBatch>,
     ) -> PollOutcome {
-        let (source, sent_at) = asked;
+        let (source, _) = asked;
         // The reader may have switched away from the local replica because it is in quarantine, so its events cannot be
         // trusted.
         let is_open = || self.state.lock().open_reading().is_some_and(|it| it.poll == Some(asked));
@@ -549,11 +545,9 @@ impl FeedReader {
         };
         if let Some(reading) = self.state.lock().open_reading() {
             reading.search.asked.insert(source);
-            // `maintain` does not time out a poll while its connection transfers long messages, but the transport may.
-            if batch.is_none() && sent_at.elapsed() >= POLL_TIMEOUT {
-                reading.search.timed_out.insert(source);
+            if let Some(end) = short_feed_end.filter(|end| Some(*end) > reading.cursor) {
+                reading.search.short_feeds.insert(source, end);
             }
-            reading.search.short_feed_end = reading.search.short_feed_end.max(short_feed_end);
         }
         PollOutcome::Part
     }
@@ -562,17 +556,19 @@ impl FeedReader {
     /// discarded the events right after the cursor, those events are lost. The cursor then skips to the end of that
     /// replica's feed, and the listeners are told that they have missed events.
     ///
-    /// A `connected` replica whose poll has timed out may only be behind a congested link, and may still have the
-    /// events. A gateway with subscribers therefore searches again, until that replica must have discarded them too. A
-    /// node does not wait, because its subscribers can move to another node. Other listeners lose nothing by a gap.
+    /// A `connected` replica may still have the events unless it has replied that it lacks them. If it is silent, its
+    /// link may be congested. If it refuses the poll, it may only be busy with a slow command; a refusal does not say
+    /// why. A gateway with subscribers therefore searches again, until that replica must have discarded the events too.
+    /// A node does not wait, because its subscribers can move to another node. Other listeners lose nothing by a gap.
     fn end_search(&self, reading: &mut Reading, connected: &[Source]) {
-        let Search { timed_out, short_feed_end, .. } = mem::take(&mut reading.search);
-        let may_find_events = connected.iter().any(|replica| timed_out.contains(replica))
+        let Search { short_feeds, .. } = mem::take(&mut reading.search);
+        let may_find_events = connected.iter().any(|replica| !short_feeds.contains_key(replica))
             && reading.silence.elapsed() < AGE_MAX;
         if may_find_events && !self.disconnects_subscribers && self.listeners.feeds.are_open() {
             return;
         }
 
+        let short_feed_end = short_feeds.into_values().max();
         if short_feed_end > reading.cursor {
             reading.cursor = short_feed_end;
             self.listeners

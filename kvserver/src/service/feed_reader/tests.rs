@@ -21,8 +21,10 @@ enum Replica {
     Congested,
     /// Its connection is busy with long messages, so the reader keeps each poll open until the transport fails it.
     Transferring,
-    /// It is connected, and refuses each poll at once, as in quarantine.
+    /// It is connected, and refuses each poll at once.
     Refusing,
+    /// It has the events, but refuses each poll until the given time, because it lags behind the leader.
+    LaggingUntil(Instant),
     Down,
 }
 
@@ -36,8 +38,13 @@ impl End for Replica {
             });
             return;
         }
-        let batch = matches!(self, Self::WithoutEvents).then_some(FeedBatch {
-            after: 9,
+        let feed_start = match *self {
+            Self::WithoutEvents => Some(9),
+            Self::LaggingUntil(end) if end <= Instant::now() => Some(0),
+            _ => None,
+        };
+        let batch = feed_start.map(|after| FeedBatch {
+            after,
             through: 9,
             events: Vec::new(),
             is_cut_short: false,
@@ -79,19 +86,38 @@ fn seconds_until(reader: &Arc<FeedReader>, condition: impl Fn() -> bool) -> u64 
     }
 }
 
-/// The whole seconds until a subscriber is disconnected.
-fn seconds_until_gap(other: Replica, request_timeout: Option<Duration>) -> u64 {
+fn has_passed_the_events(reader: &FeedReader) -> bool {
+    reader.state.lock().open_reading().is_some_and(|it| it.cursor == Some(9))
+}
+
+/// Runs a reader with one subscriber until its cursor has passed the events. Returns the whole seconds that this took,
+/// and whether the subscriber was disconnected.
+fn run_with_subscriber(other: Replica, request_timeout: Option<Duration>) -> (u64, bool) {
     let reader = reader_with(other, request_timeout);
     let (sender, gaps) = channel();
     let on_broadcast = move |it: &Broadcast| _ = sender.send(matches!(it, Broadcast::Gap(_)));
     let _feed = reader.listeners.feeds.open(0, on_broadcast);
-    seconds_until(&reader, || gaps.try_recv() == Ok(true))
+    let seconds = seconds_until(&reader, || has_passed_the_events(&reader));
+    (seconds, gaps.try_iter().any(|is_gap| is_gap))
+}
+
+/// The whole seconds until a subscriber is disconnected.
+fn seconds_until_gap(other: Replica, request_timeout: Option<Duration>) -> u64 {
+    let (seconds, is_disconnected) = run_with_subscriber(other, request_timeout);
+    assert!(is_disconnected, "{other:?}: the reader has skipped events silently");
+    seconds
+}
+
+#[virtual_time::test]
+fn a_gateway_keeps_its_subscribers_until_a_lagging_replica_provides_the_events() {
+    let lagging = Replica::LaggingUntil(Instant::now() + Duration::from_secs(10));
+    assert_eq!(run_with_subscriber(lagging, None), (10, false));
 }
 
 #[virtual_time::test]
 fn a_gateway_waits_for_a_connected_replica_as_long_as_it_may_have_the_events() {
     let expected = AGE_MAX.as_secs()..=(AGE_MAX + CALL_TIMEOUT).as_secs();
-    for other in [Replica::Congested, Replica::Transferring] {
+    for other in [Replica::Congested, Replica::Transferring, Replica::Refusing] {
         let seconds = seconds_until_gap(other, None);
         assert!(expected.contains(&seconds), "{other:?}: {seconds} s");
     }
@@ -99,7 +125,7 @@ fn a_gateway_waits_for_a_connected_replica_as_long_as_it_may_have_the_events() {
 
 #[virtual_time::test]
 fn a_gateway_reports_a_gap_at_once_if_no_replica_can_provide_the_events() {
-    for other in [Replica::WithoutEvents, Replica::Refusing, Replica::Down] {
+    for other in [Replica::WithoutEvents, Replica::Down] {
         assert_eq!(seconds_until_gap(other, None), 0, "{other:?}");
     }
 }
@@ -117,6 +143,6 @@ fn a_gateway_without_subscribers_does_not_wait_for_a_congested_replica() {
     reader.state.lock().note_use(Instant::now());
     reader.state.lock().open_reading().unwrap().cursor = Some(0);
 
-    let has_skipped = || reader.state.lock().open_reading().is_some_and(|it| it.cursor == Some(9));
-    assert_eq!(seconds_until(&reader, has_skipped), POLL_TIMEOUT.as_secs());
+    let seconds = seconds_until(&reader, || has_passed_the_events(&reader));
+    assert_eq!(seconds, POLL_TIMEOUT.as_secs());
 }
