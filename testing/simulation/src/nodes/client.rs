@@ -12,6 +12,7 @@ use oarlock_kernel::{Host, elapsed};
 
 use super::availability::{self, Failure};
 use super::excuse::Excuse;
+use super::features::Feature;
 use super::plan::{is_gateway, is_restricted_gateway};
 use super::world::{HEALING_MAX, World, client_addr, name_of};
 use crate::engine::invariant::Invariant;
@@ -20,7 +21,7 @@ use crate::engine::random::{millis, secs};
 /// A client closes its connection after this long without a reply.
 const SILENCE_MAX: Duration = secs(15);
 
-/// How long a node may lack a change of users or settings because it is still executing the longest script.
+/// How long a node may lack a change of users or settings because of the longest script or a congested link.
 const SETTINGS_LAG_MAX: Duration = secs(15);
 
 /// The prefixes of the errors that say that a command was not executed.
@@ -286,11 +287,15 @@ impl Client {
         availability::check(self.world, self.node, command, since, failure, own_excuse);
     }
 
-    /// Returns an `Excuse` if a long command may have kept this client's node from applying a recent change of users or
-    /// settings during `time`.
+    /// Returns an `Excuse` if a long command or a congested link may have kept this client's node from applying a recent
+    /// change of users or settings during `time`. The start and the end of a slot migration are such changes too.
     fn stale_settings(&self, time: Range<Duration>) -> Option<Excuse> {
-        let may_lag = !is_gateway(self.node) && self.world.long_command(time.clone()).is_some();
-        self.world.excuse(Excuse::StaleSettings, time).filter(|_| may_lag)
+        let plan = &self.world.plan;
+        let is_congested = plan.has(Feature::SlowNodeLinks) && plan.may_congest_links();
+        let may_lag = is_congested || self.world.long_command(time.clone()).is_some();
+        let has_changed =
+            plan.changes_groups() || self.world.excuse(Excuse::StaleSettings, time).is_some();
+        (!is_gateway(self.node) && may_lag && has_changed).then_some(Excuse::StaleSettings)
     }
 
     /// Returns an `Excuse` if the replicas may have lost the reply to the last command, because of other large replies.

@@ -28,8 +28,8 @@ pub(super) enum Excuse {
     /// This gateway has slow links, and may have fallen behind by more messages than the replicas keep. This excuses
     /// only the disconnection of its own subscribers.
     MessageBacklog(Host),
-    /// Users or settings have changed, and a node may still be executing an earlier long command. This excuses only the
-    /// disconnection of subscribers at nodes.
+    /// Users or settings have changed, and a node may lack the change because of a long command or a congested link.
+    /// This excuses only the disconnection of subscribers at nodes.
     StaleSettings,
     /// A write was still crossing a congested link 5 s after its group was removed. This excuses only `UNKNOWNRESULT`.
     DeletedGroup,
