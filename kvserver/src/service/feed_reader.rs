@@ -180,6 +180,9 @@ struct Search {
     /// The replicas that have replied that they lack events after the cursor, and the index at which each one's feed
     /// ends. The cursor skips to the highest of these if no replica has the missing events.
     short_feeds: BTreeMap<Source, Index>,
+    /// When the first of those replicas was polled. The wait for the others counts from then. It must not count from
+    /// the last batch, because replicas keep their events for as long as they have no leader.
+    short_since: Option<Instant>,
 }
 
 impl State {
@@ -199,6 +202,10 @@ impl State {
 
     fn open_reading(&mut self) -> Option<&mut Reading> {
         self.reading.as_mut().filter(|_| !self.is_closed)
+    }
+
+    fn replicas_with_short_feeds(&self) -> BTreeSet<Source> {
+        self.reading.iter().flat_map(|it| it.search.short_feeds.keys().copied()).collect()
     }
 
     /// Whether the reply to an outstanding poll may be arriving from one of the `transferring` replicas.
@@ -336,11 +343,12 @@ impl FeedReader {
         let reader = Arc::clone(self);
         requester.attempts.ask_read_index(move |entry| match entry {
             Ok(entry) => {
-                reader.state.lock().note_use(Instant::now());
-                reader.read_through(CatchUp {
-                    callers: vec![(entry, done)],
-                    failed: BTreeSet::new(),
-                });
+                let failed = {
+                    let mut state = reader.state.lock();
+                    state.note_use(Instant::now());
+                    state.replicas_with_short_feeds()
+                };
+                reader.read_through(CatchUp { callers: vec![(entry, done)], failed });
             }
             Err(error) => done(Err(error)),
         });
@@ -480,7 +488,7 @@ impl FeedReader {
         }
         let Some(reading) = state.open_reading() else { return false };
         let Some((source, route)) = next else {
-            self.end_search(reading, &connected);
+            self.end_search(reading, &connected, now);
             return false;
         };
         if reading.poll.is_some_and(|(asked, _)| asked == source) {
@@ -524,7 +532,7 @@ impl FeedReader {
         poll: FeedPoll,
         batch: Option<&FeedBatch>,
     ) -> PollOutcome {
-        let (source, _) = asked;
+        let (source, sent_at) = asked;
         // The reader may have switched away from the local replica because it is in quarantine, so its events cannot be
         // trusted.
         let is_open = || self.state.lock().open_reading().is_some_and(|it| it.poll == Some(asked));
@@ -547,6 +555,7 @@ impl FeedReader {
             reading.search.asked.insert(source);
             if let Some(end) = short_feed_end.filter(|end| Some(*end) > reading.cursor) {
                 reading.search.short_feeds.insert(source, end);
+                reading.search.short_since.get_or_insert(sent_at);
             }
         }
         PollOutcome::Part
@@ -560,15 +569,18 @@ impl FeedReader {
     /// link may be congested. If it refuses the poll, it may only be busy with a slow command; a refusal does not say
     /// why. A gateway with subscribers therefore searches again, until that replica must have discarded the events too.
     /// A node does not wait, because its subscribers can move to another node. Other listeners lose nothing by a gap.
-    fn end_search(&self, reading: &mut Reading, connected: &[Source]) {
-        let Search { short_feeds, .. } = mem::take(&mut reading.search);
+    fn end_search(&self, reading: &mut Reading, connected: &[Source], now: Instant) {
+        let Search { asked, short_feeds, short_since } = &mut reading.search;
         let may_find_events = connected.iter().any(|replica| !short_feeds.contains_key(replica))
-            && reading.silence.elapsed() < AGE_MAX;
+            && short_since.is_some_and(|since| now < since + AGE_MAX);
         if may_find_events && !self.disconnects_subscribers && self.listeners.feeds.are_open() {
+            // Do not poll the replicas with short feeds again. Their replies will not change, and may be expensive: a
+            // replica finds out that a message is too large for this gateway by encoding it.
+            *asked = short_feeds.keys().copied().collect();
             return;
         }
 
-        let short_feed_end = short_feeds.into_values().max();
+        let short_feed_end = mem::take(&mut reading.search).short_feeds.into_values().max();
         if short_feed_end > reading.cursor {
             reading.cursor = short_feed_end;
             self.listeners

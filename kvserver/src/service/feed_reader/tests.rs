@@ -1,5 +1,6 @@
 //! Tests when the reader concludes that no replica has the events after its cursor.
 
+use std::sync::atomic::AtomicUsize;
 use std::sync::mpsc::channel;
 use std::thread;
 
@@ -63,11 +64,42 @@ impl End for Replica {
     }
 }
 
+/// A replica that is down until `back_at`, and then lacks the events.
+struct Restarted {
+    back_at: Instant,
+    polls: AtomicUsize,
+}
+
+impl Restarted {
+    fn after(downtime: Duration) -> Arc<Self> {
+        Arc::new(Self { back_at: Instant::now() + downtime, polls: AtomicUsize::new(0) })
+    }
+}
+
+impl End for Restarted {
+    fn start(&self, method: Method, poll: Vec<u8>, done: Completion) {
+        self.polls.fetch_add(1, Ordering::SeqCst);
+        let state = if self.is_connected() { Replica::WithoutEvents } else { Replica::Down };
+        state.start(method, poll, done);
+    }
+
+    fn is_connected(&self) -> bool {
+        self.back_at <= Instant::now()
+    }
+}
+
 /// A reader of two replicas, of which one lacks the events after the reader's cursor and the `other` is as given.
 fn reader_with(other: Replica, request_timeout: Option<Duration>) -> Arc<FeedReader> {
-    let end_to = move |id: PeerId| {
-        Some(Arc::new(if id == PeerId(1) { Replica::WithoutEvents } else { other }) as Arc<dyn End>)
-    };
+    reader_for(Arc::new(Replica::WithoutEvents), other, request_timeout)
+}
+
+fn reader_for(
+    first: Arc<dyn End>,
+    other: Replica,
+    request_timeout: Option<Duration>,
+) -> Arc<FeedReader> {
+    let end_to =
+        move |id: PeerId| Some(if id == PeerId(1) { Arc::clone(&first) } else { Arc::new(other) });
     let leader_cache = LeaderCache::new(1, Box::new(end_to), Followers::Forward);
     leader_cache.hear(LeaderHint { replicas: vec![PeerId(1), PeerId(2)], ..LeaderHint::default() });
     FeedReader::new(Arc::new(leader_cache), Arc::default(), request_timeout)
@@ -92,18 +124,17 @@ fn has_passed_the_events(reader: &FeedReader) -> bool {
 
 /// Runs a reader with one subscriber until its cursor has passed the events. Returns the whole seconds that this took,
 /// and whether the subscriber was disconnected.
-fn run_with_subscriber(other: Replica, request_timeout: Option<Duration>) -> (u64, bool) {
-    let reader = reader_with(other, request_timeout);
+fn run_with_subscriber(reader: &Arc<FeedReader>) -> (u64, bool) {
     let (sender, gaps) = channel();
     let on_broadcast = move |it: &Broadcast| _ = sender.send(matches!(it, Broadcast::Gap(_)));
     let _feed = reader.listeners.feeds.open(0, on_broadcast);
-    let seconds = seconds_until(&reader, || has_passed_the_events(&reader));
+    let seconds = seconds_until(reader, || has_passed_the_events(reader));
     (seconds, gaps.try_iter().any(|is_gap| is_gap))
 }
 
 /// The whole seconds until a subscriber is disconnected.
 fn seconds_until_gap(other: Replica, request_timeout: Option<Duration>) -> u64 {
-    let (seconds, is_disconnected) = run_with_subscriber(other, request_timeout);
+    let (seconds, is_disconnected) = run_with_subscriber(&reader_with(other, request_timeout));
     assert!(is_disconnected, "{other:?}: the reader has skipped events silently");
     seconds
 }
@@ -111,7 +142,22 @@ fn seconds_until_gap(other: Replica, request_timeout: Option<Duration>) -> u64 {
 #[virtual_time::test]
 fn a_gateway_keeps_its_subscribers_until_a_lagging_replica_provides_the_events() {
     let lagging = Replica::LaggingUntil(Instant::now() + Duration::from_secs(10));
-    assert_eq!(run_with_subscriber(lagging, None), (10, false));
+    assert_eq!(run_with_subscriber(&reader_with(lagging, None)), (10, false));
+}
+
+#[virtual_time::test]
+fn a_long_outage_does_not_shorten_the_wait_for_a_lagging_replica() {
+    let lagging = Replica::LaggingUntil(Instant::now() + Duration::from_secs(75));
+    let reader = reader_for(Restarted::after(Duration::from_secs(70)), lagging, None);
+    assert_eq!(run_with_subscriber(&reader), (75, false));
+}
+
+#[virtual_time::test]
+fn a_replica_that_lacks_the_events_is_not_polled_again_during_the_wait() {
+    let restarted = Restarted::after(Duration::ZERO);
+    let reader = reader_for(Arc::clone(&restarted) as Arc<dyn End>, Replica::Refusing, None);
+    assert_eq!(run_with_subscriber(&reader), (AGE_MAX.as_secs(), true));
+    assert_eq!(restarted.polls.load(Ordering::SeqCst), 1);
 }
 
 #[virtual_time::test]
