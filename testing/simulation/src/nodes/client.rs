@@ -22,7 +22,7 @@ use crate::engine::random::{millis, secs};
 const SILENCE_MAX: Duration = secs(15);
 
 /// How long a node may lack a change of users or settings because of the longest script or a congested link.
-const SETTINGS_LAG_MAX: Duration = secs(15);
+pub(super) const SETTINGS_LAG_MAX: Duration = secs(15);
 
 /// The prefixes of the errors that say that a command was not executed.
 const REFUSALS: [&str; 8] =
@@ -288,14 +288,12 @@ impl Client {
     }
 
     /// Returns an `Excuse` if a long command or a congested link may have kept this client's node from applying a recent
-    /// change of users or settings during `time`. The start and the end of a slot migration are such changes too.
+    /// change of users or settings during `time`.
     fn stale_settings(&self, time: Range<Duration>) -> Option<Excuse> {
         let plan = &self.world.plan;
         let is_congested = plan.has(Feature::SlowNodeLinks) && plan.may_congest_links();
         let may_lag = is_congested || self.world.long_command(time.clone()).is_some();
-        let has_changed =
-            plan.changes_groups() || self.world.excuse(Excuse::StaleSettings, time).is_some();
-        (!is_gateway(self.node) && may_lag && has_changed).then_some(Excuse::StaleSettings)
+        self.world.excuse(Excuse::StaleSettings, time).filter(|_| may_lag && !is_gateway(self.node))
     }
 
     /// Returns an `Excuse` if the replicas may have lost the reply to the last command, because of other large replies.

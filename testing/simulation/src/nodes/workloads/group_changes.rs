@@ -8,9 +8,10 @@ use oarlock_shards::{GroupId, SLOTS};
 
 use crate::engine::counters::Counter;
 use crate::engine::random::{millis, secs};
+use crate::nodes::client::SETTINGS_LAG_MAX;
 use crate::nodes::excuse::Excuse;
 use crate::nodes::operator::Operator;
-use crate::nodes::world::{Phase, World};
+use crate::nodes::world::{OpenExcuse, Phase, World};
 
 const GROUPS_MAX: usize = 4;
 
@@ -19,14 +20,19 @@ const GROUPS_MAX: usize = 4;
 const REMOVAL_AFTERMATH: Duration = secs(10);
 
 pub(super) fn run(world: &World) {
+    // The start and the end of a migration change the settings, which hold each group's share of `maxmemory`.
+    let mut may_be_stale: Option<OpenExcuse<'_>> = None;
     loop {
         world.pause_during_faults(millis(100)..secs(4));
         let operator = Operator::at(world.any_node());
-        let report = operator.groups();
+        let report = operator.groups().ok().filter(|it| it.moving.is_none());
+        if let Some(excuse) = may_be_stale.take_if(|_| report.is_some()) {
+            excuse.end_in(SETTINGS_LAG_MAX);
+        }
         if !world.has_faults() {
             return;
         }
-        let Some(before) = report.ok().filter(|it| it.moving.is_none()) else { continue };
+        let Some(before) = report else { continue };
 
         let groups: Vec<GroupId> = before.groups.iter().map(|group| group.group).collect();
         let group = world.pick(&groups);
@@ -42,6 +48,7 @@ pub(super) fn run(world: &World) {
             _ => None,
         };
         let excuse = removed.map(|_| world.begin_excuse(Excuse::RemovedGroup));
+        may_be_stale = Some(world.begin_excuse(Excuse::StaleSettings));
         let has_begun = operator.begin(&before, change).is_ok();
         if has_begun {
             world.record_request();
