@@ -148,6 +148,15 @@ impl Runs {
         });
     }
 
+    /// Restarts the count of completed backups wherever it has reached a backup that is dated after the Unix time
+    /// `latest`. That happens if this node's clock is set back. The node ignores such backups from then on, so the count
+    /// would otherwise stand still until the clock has caught up.
+    pub(in crate::backup) fn forget_backups_after(&mut self, latest: u64) {
+        for suspect in &mut self.suspects {
+            suspect.backups_seen.take_if(|(seen, _)| *seen > latest);
+        }
+    }
+
     pub(in crate::backup) fn report(&self) -> ArchiveReport {
         let judged = self.suspects.iter().filter(|it| it.verdict.is_some());
         ArchiveReport {

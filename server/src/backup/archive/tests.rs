@@ -184,6 +184,25 @@ fn a_gap_ends_with_the_second_backup_after_it_whatever_the_clocks_say() {
 }
 
 #[test]
+fn a_gap_ends_with_the_second_new_backup_after_the_clock_was_set_back() {
+    let shelf = Shelf::new();
+    let queue = shelf.write(1, "a", &[(1, 3), (7, 9)]);
+    let checks = [
+        (500, 600, true),
+        (510, 600, true),
+        // The clock is set back, and the node sees only an old backup. Then two new ones complete.
+        (10, 100, true),
+        (20, 100, true),
+        (30, 100, false),
+    ];
+    for (newest, latest, is_gap) in checks {
+        queue.runs.lock().forget_backups_after(latest);
+        review(&queue.runs, &shelf.archive(), newest, &[], Duration::ZERO);
+        assert_eq!(queue.runs.lock().gaps() == [1], is_gap, "{newest}");
+    }
+}
+
+#[test]
 fn a_node_whose_log_was_rolled_back_behind_its_archive_requests_a_backup() {
     let shelf = Shelf::new();
     let queue = shelf.write(1, "a", &[(1, 100)]);

@@ -56,9 +56,11 @@ impl ArchiveMaintenance {
     }
 
     /// Whether a new backup is needed, because some node's archive does not continue from the `newest` backup.
+    /// Backups that are dated after `latest` do not count.
     pub(super) fn needs_backup(
         &mut self,
         newest: u64,
+        latest: u64,
         others: &BTreeMap<u64, ScheduleState>,
     ) -> bool {
         let mut reports: Vec<_> =
@@ -68,6 +70,7 @@ impl ArchiveMaintenance {
             gaps::look_for_fork(&self.queue.runs, &self.archive, self.node, start);
             gaps::recall(&self.queue.runs, &self.archive, self.node, start.0);
         }
+        self.queue.runs.lock().forget_backups_after(latest);
         gaps::review(&self.queue.runs, &self.archive, newest, &reports, GRACE);
         reports.push(self.queue.runs.lock().report());
         reports.iter().any(|report| report.needs_backup_after >= Some(newest))

@@ -159,7 +159,7 @@ impl Destination for OnDisk {
 
         if let Some(archive) = &mut self.archive {
             self.has_gap =
-                newest.is_some_and(|newest| archive.needs_backup(newest, context.others));
+                newest.is_some_and(|newest| archive.needs_backup(newest, latest, context.others));
             let reserve_bytes =
                 || self.directory.reserve_bytes(&self.data, times_larger(context.node));
             archive.prune(&self.directory, newest.unwrap_or(0), self.policy, reserve_bytes);
