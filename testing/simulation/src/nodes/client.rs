@@ -287,8 +287,8 @@ impl Client {
         availability::check(self.world, self.node, command, since, failure, own_excuse);
     }
 
-    /// Returns an `Excuse` if a long command or a congested link may have kept this client's node from applying a recent
-    /// change of users or settings during `time`.
+    /// Returns an `Excuse` if a long command or a congested link may have kept this client's node from applying a
+    /// recent change of users or settings during `time`.
     fn stale_settings(&self, time: Range<Duration>) -> Option<Excuse> {
         let plan = &self.world.plan;
         let is_congested = plan.has(Feature::SlowNodeLinks) && plan.may_congest_links();
