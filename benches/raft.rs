@@ -139,7 +139,7 @@ fn closed_loop(leader: &Replicated<Last>, callers: u64, count: u64) -> Duration 
             scope.spawn(|| {
                 let put = Put(vec![7; COMMAND_BYTES]);
                 while left
-                    .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1))
+                    .try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1))
                     .is_ok()
                 {
                     assert_eq!(leader.submit(&put).expect("a leader commits"), COMMAND_BYTES);

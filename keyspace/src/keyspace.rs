@@ -193,7 +193,7 @@ impl Keyspace {
         // `put` looks up and returns the old value only while the tree keeps exact totals (counting). So turn counting
         // on if the old value may have a deadline or chunks to clean up.
         let new_deadline = value.as_ref().and_then(|value| value.deadline);
-        let listing = value.as_ref().map(|value| Listing::of(value.borrowed())).unwrap_or_default();
+        let listing = value.as_ref().map_or_default(|value| Listing::of(value.borrowed()));
         if new_deadline.is_some()
             || self.has_deadlines(db)
             || self.has_chunks(db)

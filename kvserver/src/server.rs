@@ -222,8 +222,7 @@ impl KvServer {
         let reporter =
             StatusReporter::new(&machine, options.client_addrs, extras.objection_to_bootstrap);
         let settings = Arc::clone(&machine.published_settings);
-        let long_work =
-            first.map(|first| Arc::clone(&first.workload.long_work)).unwrap_or_default();
+        let long_work = first.map_or_default(|first| Arc::clone(&first.workload.long_work));
         let workload = WorkloadWatch::new(Arc::clone(&machine.keyspace().long_commands), long_work);
         let host = first
             .map_or_else(|| Host::new(extras.capacity), |it| Arc::clone(&it.limits.capacity.host));
@@ -257,7 +256,7 @@ impl KvServer {
         let executor =
             Executor::new(me, &replicated, &limits, &workload, timekeeper, evictor, command_check);
         let in_doubt = WritesInDoubt::new(replicated.clone(), command_ops);
-        let slots = first.map(|first| Arc::clone(&first.queue.slots)).unwrap_or_default();
+        let slots = first.map_or_default(|first| Arc::clone(&first.queue.slots));
         let node = Node {
             me,
             replicated,
@@ -271,8 +270,8 @@ impl KvServer {
             change_feed,
             is_first_group: first.is_none(),
             freshness: SharedFreshness::default(),
-            pauses: first.map(|first| Arc::clone(&first.pauses)).unwrap_or_default(),
-            reply_budget: first.map(|first| Arc::clone(&first.reply_budget)).unwrap_or_default(),
+            pauses: first.map_or_default(|first| Arc::clone(&first.pauses)),
+            reply_budget: first.map_or_default(|first| Arc::clone(&first.reply_budget)),
             on_new_leader: OnceLock::new(),
         };
         let first_group = first.map(|first| first.replicated.raft().clone());

@@ -80,7 +80,7 @@ fn is_moderate(number: f64) -> bool {
 fn whole_power(base: f64, exponent: i32) -> Pair {
     let count = exponent.unsigned_abs();
     let mut power = Pair::from(1.0);
-    for bit in (0..u32::BITS - count.leading_zeros()).rev() {
+    for bit in (0..count.bit_width()).rev() {
         power = power * power;
         if count >> bit & 1 == 1 {
             power = power * base.into();

@@ -63,7 +63,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
         verify_all(&end, &mut verifications)?;
         let health = health::ask(addr, &anonymous);
         knows_all_groups = health.is_ok();
-        groups = health.map(|it| it.groups).unwrap_or_default();
+        groups = health.map_or_default(|it| it.groups);
         groups.retain(|group| verifications.iter().all(|it| it.request.group.0 != group.id));
     }
 

@@ -124,7 +124,9 @@ fn a_backup_without_its_end_and_a_diverged_directory_are_refused() {
     // Zero one sector of the backup. That looks like a write that was torn by a crash.
     for file in fs::read_dir(&backup).unwrap().map(|entry| entry.unwrap().path()) {
         let mut bytes = fs::read(&file).unwrap();
-        if let Some(sector) = bytes.chunks_exact_mut(512).find(|it| **it == [b'x'; 512]) {
+        if let Some(sector) =
+            bytes.as_chunks_mut::<512>().0.iter_mut().find(|it| **it == [b'x'; 512])
+        {
             sector.fill(0);
             fs::write(&file, bytes).unwrap();
         }

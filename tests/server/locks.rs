@@ -63,7 +63,7 @@ impl Drop for Holder {
 
 fn line(pipe: Option<impl Read>) -> String {
     let mut lines = BufReader::with_capacity(1, pipe.unwrap()).lines();
-    lines.next().map(Result::unwrap).unwrap_or_default()
+    lines.next().map_or_default(Result::unwrap)
 }
 
 fn lives(pid: i32) -> bool {

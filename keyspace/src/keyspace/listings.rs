@@ -86,7 +86,7 @@ impl Keyspace {
 
         for record in records {
             let key = record.listed_key();
-            let listing = self.tree.get(&key).map(Listing::of).unwrap_or_default();
+            let listing = self.tree.get(&key).map_or_default(Listing::of);
             if !listing.deadlines().any(|deadline| key.listing_record(deadline) == record) {
                 self.write_internal(&record, None);
             }

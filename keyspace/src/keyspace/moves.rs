@@ -335,11 +335,7 @@ impl Keyspace {
             self.write_internal(&listed, None);
 
             let key = listed.in_space(0);
-            self.relist(
-                &key,
-                Listing::default(),
-                self.tree.get(&key).map(Listing::of).unwrap_or_default(),
-            );
+            self.relist(&key, Listing::default(), self.tree.get(&key).map_or_default(Listing::of));
             if self.tree.get(&key).is_some_and(|value| self.has_passed(value.deadline)) {
                 self.remove_expired(&key);
             }

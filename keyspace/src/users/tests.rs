@@ -31,7 +31,7 @@ fn user_with(rules: &str) -> User {
 fn lacks(user: &User, line: &str) -> String {
     let arguments = words(line);
     let denial = user.check(DATA_COMMANDS.resolve(&arguments).unwrap(), &arguments).err();
-    denial.map(|denial| String::from_utf8_lossy(&denial.object).into_owned()).unwrap_or_default()
+    denial.map_or_default(|denial| String::from_utf8_lossy(&denial.object).into_owned())
 }
 
 #[test]

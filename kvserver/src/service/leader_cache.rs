@@ -256,7 +256,7 @@ impl LeaderCache {
         if status.is_leader_busy(in_touch, silent_after) {
             return None;
         }
-        let place = self.group.map(|group| format!("in group {group}, ")).unwrap_or_default();
+        let place = self.group.map_or_default(|group| format!("in group {group}, "));
         Some(place + &status.why_no_leader(silent_after))
     }
 

@@ -63,7 +63,7 @@ impl Case {
 
     /// The stem of the names of this case's logs.
     fn file_name(&self) -> String {
-        let mistake = self.mistake.map(|mistake| format!("{mistake}-")).unwrap_or_default();
+        let mistake = self.mistake.map_or_default(|mistake| format!("{mistake}-"));
         format!("{mistake}{}-{}", self.test.short(), self.persister.name())
     }
 }
@@ -319,7 +319,7 @@ fn create_log(log: &Path, headline: &str) -> std::io::Result<File> {
 
 /// Gives the log of a failed run its final name, without overwriting an earlier log.
 fn keep(log: &Path, logs: &Path, name: &str, seed: Option<u64>) -> std::io::Result<PathBuf> {
-    let seed = seed.map(|seed| format!("-seed-{seed}")).unwrap_or_default();
+    let seed = seed.map_or_default(|seed| format!("-seed-{seed}"));
     let names = (1..).map(|copy| match copy {
         1 => logs.join(format!("{name}{seed}.log")),
         _ => logs.join(format!("{name}{seed}-again-{copy}.log")),

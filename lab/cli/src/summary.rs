@@ -49,7 +49,7 @@ pub(crate) fn summary(tally: &Tally, elapsed: Duration, repetition: &Repetition)
     let passed = tally.passed();
     let runs = tally.runs();
     let logs = logs(tally, repetition);
-    let warning = tally.warning.as_ref().map(|it| format!("\n{it}\n")).unwrap_or_default();
+    let warning = tally.warning.as_ref().map_or_default(|it| format!("\n{it}\n"));
     format!(
         "\n{}\n{parts}{passed} of {runs} runs passed, in {}\n{logs}{warning}",
         tests(tally),
@@ -138,7 +138,7 @@ fn failure_lines(tally: &Tally, failure: &Failure, repetition: &Repetition) -> S
     let case = &tally.cases[failure.case];
     let name = case.test.short();
     let persister = case.persister.name();
-    let seed = failure.seed.map(|seed| format!(" --seed {seed}")).unwrap_or_default();
+    let seed = failure.seed.map_or_default(|seed| format!(" --seed {seed}"));
     let page = failure.page.as_ref().map(|page| format!("  {}\n", page.display()));
     format!(
         "  {}\n{}    {name} on {persister}, run {}: {}\n    {variables}oarlock lab run {name} \

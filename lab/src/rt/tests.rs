@@ -19,7 +19,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 /// The failure's message, or the empty string if `test` passes.
 fn run(seed: u64, is_real_time: bool, test: impl FnOnce() + Send + 'static) -> String {
     let outcome = supervise(Settings { seed, is_real_time, ..Settings::default() }, test);
-    outcome.failure.map(|failure| failure.message).unwrap_or_default()
+    outcome.failure.map_or_default(|failure| failure.message)
 }
 
 /// The place `lines` lines below the caller, as messages name it.

@@ -180,7 +180,7 @@ pub(crate) fn enter<T>(process: &Arc<Process>, body: impl FnOnce() -> T) -> Opti
         state.wait = None;
     }
     match result {
-        Ok(value) => Some(value).filter(|_| !process.is_crashed()),
+        Ok(value) => (!process.is_crashed()).then_some(value),
         Err(_) if process.is_crashed() => {
             current.unwind_if_stopped();
             None

@@ -184,7 +184,7 @@ impl World {
         // Otherwise look for a lock that is held during an RPC, which would be the likely cause.
         let is_explained = failure.as_ref().is_none_or(|failure| failure.rule.is_some());
         let cause = waits::lock_held_in_call(&state.tasks, now).filter(|_| !is_explained);
-        let cause = cause.map(|cause| cause + ", and then: ").unwrap_or_default();
+        let cause = cause.map_or_default(|cause| cause + ", and then: ");
         state.failure = failure.map(|failure| Failure {
             t: now.as_micros() as u64,
             message: cause + &failure.message + &waits::describe_lock_waits(&state.tasks, now),

@@ -13,7 +13,7 @@ fn state(role: Role, term: Term, voted_for: Option<usize>, log: &[Term]) -> Insp
 /// The message for `new`, or the empty string.
 fn observe(rules: &mut Rules, peer: usize, new: Inspection) -> String {
     let result = rules.observe(peer, new, Activity::default());
-    result.err().map(|failure| failure.message).unwrap_or_default()
+    result.err().map_or_default(|failure| failure.message)
 }
 
 /// Three peers. S0 leads term 1, and has committed one entry together with S1.

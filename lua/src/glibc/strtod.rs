@@ -152,7 +152,7 @@ fn take_hexadecimal(text: &mut &[u8]) -> Option<f64> {
 
 /// Rounds `mantissa` × 2^`exponent`.
 fn nearest_double(mantissa: u64, exponent: i64) -> f64 {
-    let len = i64::from(u64::BITS - mantissa.leading_zeros());
+    let len = i64::from(mantissa.bit_width());
     let excess = (len - i64::from(f64::MANTISSA_DIGITS)).max(i64::from(EXPONENT_MIN) - exponent);
     let dropped_bits = excess.clamp(0, len + 1);
 

@@ -103,7 +103,7 @@ fn write_integer(out: &mut Vec<u8>, integer: i64) {
     let (marker_8, bits) = if integer < 0 {
         (INT_8, i64::BITS - integer.leading_ones() + 1)
     } else {
-        (UINT_8, i64::BITS - integer.leading_zeros())
+        (UINT_8, integer.cast_unsigned().bit_width())
     };
     let len = bits.div_ceil(8).next_power_of_two();
     write(out, marker_8 + len.ilog2() as u8, integer as u64, len as usize);

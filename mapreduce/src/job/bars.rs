@@ -28,7 +28,7 @@ pub fn bars(job: &Job) -> Vec<Bar> {
 /// be the map inputs that the job was started with.
 pub fn detailed_bars(state: &JobState, splits: &[Split]) -> Vec<Bar> {
     let failures = state.failures();
-    state.look(|job| job.map(|job| labelled_bars(job, splits, &failures)).unwrap_or_default())
+    state.look(|job| job.map_or_default(|job| labelled_bars(job, splits, &failures)))
 }
 
 fn labelled_bars(

@@ -30,7 +30,7 @@ pub fn write<A: CachedAnswer>(
         piece.extend(length(session.answers.len()));
         for (seq, answers) in &session.answers {
             put_u64s(&mut piece, [*seq]);
-            let answers = answers.as_ref().map(A::encode).unwrap_or_default();
+            let answers = answers.as_ref().map_or_default(A::encode);
             piece.extend(length(answers.len()));
             piece.extend(answers);
         }

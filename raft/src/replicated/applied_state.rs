@@ -54,7 +54,7 @@ impl<M: StateMachine> AppliedState<M> {
     /// Restores `machine` from the recovered snapshot, unless the machine persists its own state and that state already
     /// includes the snapshot. Also checks that the machine can decode the first command in the log.
     pub(crate) fn start(mut machine: M, recovered: &Recovered) -> Result<Self, OpenError> {
-        let base = recovered.snapshot.as_ref().map(|it| it.meta.last_included).unwrap_or_default();
+        let base = recovered.snapshot.as_ref().map_or_default(|it| it.meta.last_included);
         let last = recovered.entries.last().map_or(base, |entry| entry.id);
         let fork = applied_max_at_fork(&recovered.entries, recovered.hard_state.current_term);
         let kept = check_history(&machine, recovered)

@@ -250,7 +250,7 @@ impl Rules {
             _ => Outcome::Missed.into(),
         };
         let latest = self.verification.known.latest.as_ref();
-        let copies = latest.map(|it| it.copies.clone()).unwrap_or_default();
+        let copies = latest.map_or_default(|it| it.copies.clone());
         Examination { was_diverged: self.is_diverged(), copies, ..examination }
     }
 

@@ -236,7 +236,7 @@ impl NodeService {
             let wanted = statuses.values().filter(|it| nodes.contains(&it.id));
             let placed = wanted.filter(|it| !it.members.is_empty());
             let furthest = placed.max_by_key(|it| (it.commit_index, it.last_index));
-            let members = furthest.map(|it| it.members.clone()).unwrap_or_default();
+            let members = furthest.map_or_default(|it| it.members.clone());
             answer_status(cluster, &members, statuses, reply);
         });
     }

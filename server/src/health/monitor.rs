@@ -126,7 +126,7 @@ impl Monitor {
         });
         let front = Weak::clone(self.front.get_or_init(|| Arc::downgrade(front)));
         self.add_source(move |notes| {
-            let figures = front.upgrade().map(|front| front.figures()).unwrap_or_default();
+            let figures = front.upgrade().map_or_default(|front| front.figures());
             notes.resources.clients = figures.clients;
             notes.resources.resident_bytes = figures.resident_bytes;
             notes.snapshot_bytes = inspect::snapshot_bytes_in(&dir);

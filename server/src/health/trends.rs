@@ -75,11 +75,11 @@ impl Trends {
         let age = |since: Instant| now.saturating_duration_since(since);
         let trend = |past: &GroupHistory| Trend {
             due_index: past.due_index,
-            changing_for: past.changing_since.map(age).unwrap_or_default(),
+            changing_for: past.changing_since.map_or_default(age),
             leaderless_for: past.leaderless_since.iter().map(|(it, at)| (*it, age(*at))).collect(),
         };
         view.trends = self.groups.iter().map(|(group, past)| (*group, trend(past))).collect();
-        view.move_stalled_for = self.moving.as_ref().map(|it| age(it.1)).unwrap_or_default();
+        view.move_stalled_for = self.moving.as_ref().map_or_default(|it| age(it.1));
         let with_age =
             |release: Release| self.open_since(&release).map(|since| (release, age(since)));
         view.ownerless_for = view.open_releases().into_iter().filter_map(with_age).collect();

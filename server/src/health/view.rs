@@ -358,6 +358,6 @@ impl ClusterView {
         let informed = self.reports().filter(|(_, report)| !report.slots.is_empty());
         let applied = |node| self.status(node, FIRST).map(|status| status.last_applied);
         let best = informed.max_by_key(|(node, _)| (applied(*node), *node == self.me));
-        best.map(|(_, report)| report.slots.clone()).unwrap_or_default()
+        best.map_or_default(|(_, report)| report.slots.clone())
     }
 }

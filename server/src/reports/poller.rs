@@ -79,7 +79,7 @@ impl Poller {
     /// Sends the round's requests to the other members of each group, over the connections in `ends`. Does not block.
     pub(super) fn begin_round(&mut self, number: RoundNumber, ends: BTreeMap<u64, Ends>) {
         let nodes_of = |ends: &Ends| ends.keys().map(|id| id.node().0).collect::<BTreeSet<_>>();
-        let members = ends.get(&FIRST).map(nodes_of).unwrap_or_default();
+        let members = ends.get(&FIRST).map_or_default(nodes_of);
         self.consumers.health.expect(&members, &ends.values().flat_map(nodes_of).collect());
         self.with_sections.retain(|node| members.contains(node));
 

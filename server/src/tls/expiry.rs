@@ -54,7 +54,7 @@ pub(super) fn of(server: &TlsServer, authorities: Option<&Path>) -> Expiries {
         leaf.and_then(|it| verify(&it, &roots_of(trusted), between, UnixTime::now(), algorithms))
             .is_ok()
     };
-    let all = authorities.map(read).unwrap_or_default();
+    let all = authorities.map_or_default(read);
     let has_root = is_any_named(&all, &shown.cert);
     let expiry_of = |at| {
         let later = intermediates.iter().filter(|it| certificate_end(it) > Some(at));

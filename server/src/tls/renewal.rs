@@ -12,7 +12,7 @@ use super::expiry::{self, Expiries};
 use super::host::Host;
 use crate::health::certificate::{Expiry, WARNING_PERIOD};
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 /// When the certificates in use expire, and whether the files that are now on disk could be loaded.
 pub(super) struct Validity {

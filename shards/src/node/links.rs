@@ -83,7 +83,7 @@ impl Connect for Links {
         let end = self.connector.connect(peer, address)?;
 
         let mut by_peer = self.by_peer.lock();
-        let link = by_peer.remove(&peer).map(|connection| connection.link).unwrap_or_default();
+        let link = by_peer.remove(&peer).map_or_default(|connection| connection.link);
         let link_in_use = link.upgrade();
         by_peer.insert(peer, PeerConnection { end: Arc::downgrade(&end), link });
         drop(by_peer);

@@ -183,7 +183,7 @@ impl ShardedNode {
     pub fn tenure(&self, group: GroupId) -> SlotOwnership {
         let view = self.groups.view.get();
         SlotOwnership {
-            owned: view.owned.get(&group).map(|owned| owned.ranges().collect()).unwrap_or_default(),
+            owned: view.owned.get(&group).map_or_default(|owned| owned.ranges().collect()),
             released: view.released.get(&group).cloned().unwrap_or_default(),
         }
     }

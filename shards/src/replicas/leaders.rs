@@ -41,7 +41,7 @@ impl PlannerInput<'_> {
         first_leader: Option<PeerId>,
     ) -> BTreeMap<GroupId, PeerId> {
         let may_spread = plan.is_at_rest() && self.controller.placement.next.is_none();
-        first_leader.filter(|_| may_spread).map(|it| self.preferred_leaders(it)).unwrap_or_default()
+        first_leader.filter(|_| may_spread).map_or_default(|it| self.preferred_leaders(it))
     }
 
     /// The node that should lead each group. The leadership of group 1 is never moved, so it stays with its current

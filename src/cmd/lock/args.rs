@@ -45,7 +45,7 @@ pub(crate) struct Args {
 
 fn time_to_live(text: &str) -> Result<Duration, String> {
     let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
-    let is_valid = (Duration::from_secs(1)..=Duration::from_secs(24 * 3600)).contains(&time);
+    let is_valid = (Duration::from_secs(1)..=Duration::from_hours(24)).contains(&time);
     is_valid.then_some(time).ok_or_else(|| "give a time from 1s to 24h".to_owned())
 }
 

@@ -203,8 +203,7 @@ impl Dump<'_> {
         entry: Option<&Entry>,
     ) -> io::Result<()> {
         let request = entry.and_then(|entry| self.reader.read(entry));
-        let lines =
-            request.as_ref().map(|request| self.args.search.lines(request)).unwrap_or_default();
+        let lines = request.as_ref().map_or_default(|request| self.args.search.lines(request));
         let raised_level = match request.map(|request| request.action) {
             Some(Action::RaiseLevel { level, .. }) => Some(level),
             _ => None,

@@ -195,7 +195,7 @@ fn check_not_lost(end: &TcpEnd, cluster: &ClusterStatus, id: u64) -> anyhow::Res
         bail!("nothing was changed: {trouble}");
     }
 
-    let findings = ask_health(end)?.map(|health| health.findings).unwrap_or_default();
+    let findings = ask_health(end)?.map_or_default(|health| health.findings);
     match findings.into_iter().find(|it| it.kind == Kind::LostGroup && it.node == Some(id)) {
         Some(Finding { sentence, fix, command, .. }) => {
             bail!("nothing was changed. {sentence} {fix} {}", command.unwrap_or_default())

@@ -67,7 +67,7 @@ impl Watch {
         // configuration, which is not a joint one.
         let is_of_others = matches!(state, ChangeState::Committing(nodes) if !nodes.is_joint());
         let overview = overview.filter(|overview| is_of_others && !overview.nodes_of.is_empty());
-        self.waits = overview.map(|overview| overview.waits.clone()).unwrap_or_default();
+        self.waits = overview.map_or_default(|overview| overview.waits.clone());
         let lines = overview.map_or_else(|| vec![state.to_string()], |_| self.waits.clone());
 
         if lines.iter().any(|line| !self.seen.contains(line)) {

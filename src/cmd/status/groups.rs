@@ -31,7 +31,7 @@ impl Groups {
         for (group, call) in calls {
             let answer = call.wait_until(deadline).ok().flatten();
             let status = answer.and_then(|bytes| codec::decode::<ClusterStatus>(&bytes).ok());
-            let mut members = status.map(|status| status.members).unwrap_or_default();
+            let mut members = status.map_or_default(|status| status.members);
             if members.is_empty() {
                 members.extend(overview.nodes_of[&group].iter().copied().map(silent_member));
             }

@@ -138,9 +138,9 @@ impl SnapshotReport {
 
         let crcs = &table[footer.configuration_bytes as usize..];
         let mut at = HEAD_BYTES as u64;
-        for crc in crcs.chunks_exact(4) {
+        for crc in crcs.as_chunks::<4>().0 {
             let piece = file.read_at(at, (table_at - at).min(CHUNK_BYTES as u64))?;
-            if crc32fast::hash(&piece).to_le_bytes() != crc {
+            if crc32fast::hash(&piece).to_le_bytes() != *crc {
                 self.add(path, at, "the checksum of the content does not match");
             }
             at += piece.len() as u64;

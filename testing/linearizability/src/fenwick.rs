@@ -51,7 +51,7 @@ impl FenwickTree {
         let mut at = slot + 1;
         while let Some(sum) = self.sums.get_mut(at) {
             *sum = change(*sum);
-            at += at & at.wrapping_neg();
+            at += at.isolate_lowest_one();
         }
     }
 }

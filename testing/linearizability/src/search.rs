@@ -92,9 +92,9 @@ impl<'a> Search<'a> {
         let places = problem.events.len() + 1;
         let mut gets = FenwickTree::new(problem.ranks.len());
         let mut bound = FenwickTree::new(problem.ranks.len());
-        for slot in 0..problem.ranks.len() {
+        for (slot, &count) in problem.sources.counts[..problem.ranks.len()].iter().enumerate() {
             gets.add(slot);
-            if problem.sources.counts[slot] == 0 {
+            if count == 0 {
                 bound.add(slot);
             }
         }

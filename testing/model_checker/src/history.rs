@@ -102,7 +102,7 @@ impl History {
         Committed {
             record,
             in_term,
-            machine: previous.map(|it| it.machine).unwrap_or_default().after(entry),
+            machine: previous.map_or_default(|it| it.machine).after(entry),
             configuration: record.configuration.or(previous.and_then(|it| it.configuration)),
         }
     }

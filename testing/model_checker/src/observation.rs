@@ -140,7 +140,7 @@ impl Stored {
         let configuration = in_log.as_ref().or(at_base.as_ref()).unwrap_or(initial);
         Self {
             hard_state: *hard_state,
-            log: Log::new(snapshot.map(|it| it.meta.last_included).unwrap_or_default(), entries),
+            log: Log::new(snapshot.map_or_default(|it| it.meta.last_included), entries),
             snapshot: snapshot.map(Machine::from_snapshot).zip(at_base.as_ref().map(digest)),
             voters: Voters::new(configuration),
             bootstrap: Bootstrap::new(configuration),

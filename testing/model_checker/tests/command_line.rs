@@ -2,10 +2,9 @@
 
 use std::process::Command;
 
-/// Runs `oarlock-check`, which cargo puts next to the folder of the test executables.
 fn checker(arguments: &[&str]) -> Command {
-    let test = std::env::current_exe().unwrap();
-    let mut command = Command::new(test.parent().unwrap().with_file_name("oarlock-check"));
+    let program = std::env::var_os("CARGO_BIN_EXE_oarlock-check").expect("cargo runs this test");
+    let mut command = Command::new(program);
     command.args(arguments);
     command
 }

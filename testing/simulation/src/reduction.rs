@@ -36,7 +36,7 @@ impl Case {
     fn violations(self) -> Vec<Violation> {
         let options =
             RunOptions { features: Some(self.features), ..RunOptions::new(Subject::Nodes) };
-        run_seed(self.seed, options).err().map(|failed| failed.violations).unwrap_or_default()
+        run_seed(self.seed, options).err().map_or_default(|failed| failed.violations)
     }
 }
 

@@ -77,10 +77,8 @@ fn run_clean_seeds_until(subject: Subject, default_count: u64, rare: &[Counter])
     campaign.counters
 }
 
-/// The program `oarlock-sim`, which cargo puts next to the folder of the test executables.
 fn simulator() -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    test.parent().unwrap().with_file_name("oarlock-sim")
+    std::env::var_os("CARGO_BIN_EXE_oarlock-sim").expect("cargo runs this test").into()
 }
 
 /// Asserts that each of `events` has happened more than `limit` times. A simulation in which the rare events never

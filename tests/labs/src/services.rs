@@ -81,12 +81,12 @@ fn build() -> Option<PathBuf> {
         .find_map(|message| message["executable"].as_str().map(PathBuf::from))
 }
 
-/// The cargo profile of this executable, derived from its directory `PROFILE/deps`. For the profile
-/// `test`, that directory is named `debug`.
+/// The cargo profile of this executable, derived from its directory `PROFILE/build/PACKAGE/HASH/out`. For the profile
+/// `test`, `PROFILE` is `debug`.
 fn profile() -> String {
     let executable = this_executable();
-    let deps = executable.parent().filter(|folder| folder.ends_with("deps"));
-    let folder = deps.and_then(|deps| deps.parent()?.file_name()?.to_str());
+    let build = executable.ancestors().nth(4).filter(|folder| folder.ends_with("build"));
+    let folder = build.and_then(|build| build.parent()?.file_name()?.to_str());
     folder.filter(|name| *name != "debug").unwrap_or("test").to_owned()
 }
 

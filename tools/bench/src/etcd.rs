@@ -201,7 +201,7 @@ impl Etcd {
 
     /// Applies a SETTINGS frame, in which each setting is an id of two bytes and a value of four.
     fn settings(&mut self, payload: &[u8]) {
-        for setting in payload.chunks_exact(6) {
+        for setting in payload.as_chunks::<6>().0 {
             let (name, value) = setting.split_at(2);
             if name == INITIAL_WINDOW_SIZE.to_be_bytes() {
                 let value = i64::from(u32::from_be_bytes([value[0], value[1], value[2], value[3]]));

@@ -138,8 +138,7 @@ impl<'s> Root<'s> {
         let mut skipped = 0;
         let mut elements = 1;
         loop {
-            let run =
-                head_of(key).map(|head| children.skip_children_before(head)).unwrap_or_default();
+            let run = head_of(key).map_or_default(|head| children.skip_children_before(head));
             skipped += run.len;
             elements += run.children;
 

@@ -19,7 +19,7 @@ use super::pipeline::split::{Parts, SplitCommand, is_splittable_in_transaction};
 use super::server_state::FrontEnd;
 
 /// How long a command counts as recent. The warning of `oarlock group add` states this time.
-const RECENT_FOR: Duration = Duration::from_secs(60 * 60);
+const RECENT_FOR: Duration = Duration::from_hours(1);
 
 /// Records `command` if several groups would make it fail with `CROSSSLOT`. For a command with one fixed key, such as
 /// `GET`, this only looks at the command's row.

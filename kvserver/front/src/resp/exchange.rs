@@ -102,8 +102,7 @@ impl Exchange {
     fn retell(&self, now: Instant) {
         let FrontEnd { awaited, listeners, .. } = &*self.front;
         awaited.begin_interval(now);
-        awaited
-            .note_own(listeners.as_ref().map(|it| it.awaited_positions()).unwrap_or_default(), now);
+        awaited.note_own(listeners.as_ref().map_or_default(|it| it.awaited_positions()), now);
     }
 
     fn make_call(&self, others: &Peers, call: PeerCall) {

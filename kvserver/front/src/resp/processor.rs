@@ -407,7 +407,7 @@ impl CommandProcessor {
         if let Some(reply) = front.role.forward(row.name, arguments, state.protocol, &state.client)
         {
             front.stats.count_call(row.id, Duration::ZERO, None);
-            state.background_reply = Some(reply).filter(|_| !state.mute.take());
+            state.background_reply = (!state.mute.take()).then_some(reply);
             return Duration::ZERO;
         }
 

@@ -205,8 +205,7 @@ impl FrontEnd {
             gateways: Gateways::default(),
             monitor_buffers: listeners
                 .as_ref()
-                .map(|it| Arc::clone(&it.monitor_buffers))
-                .unwrap_or_default(),
+                .map_or_default(|it| Arc::clone(&it.monitor_buffers)),
             listeners,
             users: KnownUsers::new(Arc::clone(&store), options.password.as_deref()),
             denials: Denials::default(),
@@ -366,7 +365,7 @@ impl FrontEnd {
     }
 
     pub(super) fn cache_counts(&self) -> CacheCounts {
-        self.listeners.as_ref().map(|it| it.caches.counts()).unwrap_or_default()
+        self.listeners.as_ref().map_or_default(|it| it.caches.counts())
     }
 
     /// Lets `saver` do the work of `SAVE`, `BGSAVE` and `SYNC`. Only the first call has an effect.

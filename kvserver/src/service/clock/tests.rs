@@ -165,7 +165,7 @@ fn leader_among(others: u64, clock: Clock, own: i64, heard: &[i64]) -> NodeClock
 /// `before` is the error before that timestamp, or `None` if the Unix time was not set yet.
 fn error_after(others: u64, before: Option<i64>, own: i64, heard: &[i64]) -> i64 {
     let set = |wrong| Clock::default().after(&NodeClock::default().stamp(1, at(0, wrong))).unwrap();
-    let clock = before.map(set).unwrap_or_default();
+    let clock = before.map_or_default(set);
     let stamp = leader_among(others, clock, own, heard).stamp(2, at(1000, own));
     unix_millis(clock.after(&stamp).unwrap()) - 1000
 }

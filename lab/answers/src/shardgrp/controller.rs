@@ -61,7 +61,7 @@ impl LabStoredController for Controller {
 
 impl Controller {
     fn load(&mut self, key: &str) -> Config {
-        self.store.get(key).map(|(text, _)| Config::from_text(&text)).unwrap_or_default()
+        self.store.get(key).map_or_default(|(text, _)| Config::from_text(&text))
     }
 
     fn save(&mut self, key: &str, config: &Config) {

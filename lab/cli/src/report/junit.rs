@@ -59,7 +59,7 @@ fn case(part: &str, test: &TestReport) -> String {
 }
 
 fn failure_line(failure: &Failure) -> String {
-    let seed = failure.seed.as_ref().map(|seed| format!("seed {seed}: ")).unwrap_or_default();
+    let seed = failure.seed.as_ref().map_or_default(|seed| format!("seed {seed}: "));
     format!("{seed}{} ({})\n", failure.reason, failure.log)
 }
 

@@ -117,13 +117,13 @@ impl Table {
                 break;
             }
 
-            let count = spans.len() / 2;
-            for (entry, span) in batch.iter_mut().zip(spans.chunks_exact(2)) {
+            let (spans, _) = spans.as_chunks::<2>();
+            for (entry, span) in batch.iter_mut().zip(spans) {
                 *entry = self.entry(text, span[0] as usize, span[1] as usize);
                 simd::prefetch(&self.slots, entry.hash as usize & (self.slots.len() - 1));
             }
 
-            for (entry, span) in batch[..count].iter().zip(spans.chunks_exact(2)) {
+            for (entry, span) in batch[..spans.len()].iter().zip(spans) {
                 if entry.is_long() {
                     self.count_long(entry, &text[span[0] as usize..span[1] as usize]);
                 } else {

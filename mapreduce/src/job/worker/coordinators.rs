@@ -214,7 +214,7 @@ fn describe(
 
     let waited = began.elapsed();
     let reason = candidates.iter().find_map(|options| try_connect(options).err());
-    let reason = reason.map(|reason| reason.to_string()).unwrap_or_default();
+    let reason = reason.map_or_default(|reason| reason.to_string());
     Err(WorkError::CoordinatorsGone { addresses: addresses.join(", "), reason, waited })
 }
 

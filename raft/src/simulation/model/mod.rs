@@ -150,7 +150,7 @@ impl Peer {
     pub fn start(settings: &Settings, disk: &Disk) -> Self {
         let Settings { me, initial, options, now, .. } = settings;
         let stored = disk.stored().clone();
-        let machine = stored.snapshot.as_ref().map(Machine::from_snapshot).unwrap_or_default();
+        let machine = stored.snapshot.as_ref().map_or_default(Machine::from_snapshot);
         let mut rules = Rules::recovered(*me, initial.clone(), stored, options.clone(), *now)
             .expect("a peer can read what it has written");
         rules.set_storage_id(disk.storage_id(), *now);

@@ -17,7 +17,7 @@ use crate::proxy::proxy_for;
 fn url(scheme: Scheme, bucket: &str, options: &Options, variables: &[(&str, &str)]) -> String {
     let environment = Environment::new(variables);
     let endpoint = Endpoint::new(scheme, bucket, options, &environment, &environment.config());
-    endpoint.url(&endpoint.region).map(String::from).unwrap_or_default()
+    endpoint.url(&endpoint.region).map_or_default(String::from)
 }
 
 #[test]

@@ -42,7 +42,7 @@ impl<M: StateMachine> Node<M> {
         let identity = Identity { cluster_id, node_id: BACKUP_NODE_ID };
         create_directory(dir.as_ref(), identity, current_term, snapshot.as_ref(), &entries, true)?;
 
-        let base = snapshot.map(|snapshot| snapshot.meta.last_included).unwrap_or_default();
+        let base = snapshot.map_or_default(|snapshot| snapshot.meta.last_included);
         Ok(entries.last().map_or(base, |entry| entry.id))
     }
 }

@@ -324,6 +324,6 @@ mod tests {
             add_range(&mut ranges, new);
             assert_eq!(ranges.len(), count);
         }
-        assert_eq!(ranges, [1..=10]);
+        assert_eq!(ranges[0], 1..=10);
     }
 }

@@ -65,7 +65,7 @@ impl UncheckedBootstrap {
 
     /// The ids of the clusters whose backups would have prevented the bootstrap.
     pub(crate) fn earlier_clusters(&self) -> Vec<u64> {
-        self.found.lock().as_ref().map(|(_, ids)| ids.clone()).unwrap_or_default()
+        self.found.lock().as_ref().map_or_default(|(_, ids)| ids.clone())
     }
 
     /// Checks the prefix of `own` while the file exists, at least once per backup `period`.

@@ -41,7 +41,7 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn base(&self) -> EntryId {
-        self.history.snapshot.as_ref().map(|it| it.meta.last_included).unwrap_or_default()
+        self.history.snapshot.as_ref().map_or_default(|it| it.meta.last_included)
     }
 
     /// The last entry in the directory.

@@ -118,8 +118,7 @@ impl Schedule {
     }
 
     pub(crate) fn archive_report(&self) -> ArchiveReport {
-        let mut report =
-            self.archive.as_ref().map(|queue| queue.runs.lock().report()).unwrap_or_default();
+        let mut report = self.archive.as_ref().map_or_default(|queue| queue.runs.lock().report());
         let state = self.state.lock();
         report.contents.clone_from(&state.contents);
         report.needs_backup_after = report.needs_backup_after.max(state.failed_upload);
@@ -128,8 +127,7 @@ impl Schedule {
 
     /// The groups whose archive has a gap since the newest backup.
     pub(crate) fn archive_gaps(&self) -> Vec<u64> {
-        let on_disk =
-            self.archive.as_ref().map(|queue| queue.runs.lock().gaps()).unwrap_or_default();
+        let on_disk = self.archive.as_ref().map_or_default(|queue| queue.runs.lock().gaps());
         [on_disk, self.state.lock().bucket_gaps.clone()].concat()
     }
 

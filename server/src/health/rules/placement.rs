@@ -29,8 +29,7 @@ pub(super) fn is_placed(view: &ClusterView) -> bool {
 pub(super) fn under_way(view: &ClusterView) -> Vec<String> {
     view.reconciliation
         .as_ref()
-        .map(|reconciliation| reconciliation.overview.waits.clone())
-        .unwrap_or_default()
+        .map_or_default(|reconciliation| reconciliation.overview.waits.clone())
 }
 
 /// The finding for slots whose migration has stalled after the old group released them, and before the new group took

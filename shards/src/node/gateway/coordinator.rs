@@ -66,7 +66,7 @@ impl CoordinatorCalls {
     /// Retries the failed calls. Those whose deadline has passed get an error instead.
     pub(super) fn repeat(self: &Arc<Self>) {
         let now = Instant::now();
-        let failed = self.failed.lock().as_mut().map(std::mem::take).unwrap_or_default();
+        let failed = self.failed.lock().as_mut().map_or_default(std::mem::take);
         for call in failed {
             if now < call.deadline {
                 self.attempt(call);

@@ -134,7 +134,7 @@ impl KnownState {
     }
 
     pub(super) fn key_counts(&self) -> KeyCounts {
-        self.report.lock().as_ref().map(|it| it.key_counts.clone()).unwrap_or_default()
+        self.report.lock().as_ref().map_or_default(|it| it.key_counts.clone())
     }
 
     /// The cluster's status, presented as if the gateway were a follower that is not a member. The members' client

@@ -54,7 +54,7 @@ impl Operator<'_> {
     pub(super) fn health(&self) -> serde_json::Value {
         // The exit code reports the cluster's health, so the output may be valid with any code.
         let output = self.program.run(&["health", "--json", "--addr", &self.node.to_string()]);
-        let output = output.map(|output| output.stdout).unwrap_or_default();
+        let output = output.map_or_default(|output| output.stdout);
         serde_json::from_slice(&output).unwrap_or_default()
     }
 }

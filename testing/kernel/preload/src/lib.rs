@@ -6,6 +6,7 @@
 //! same state.
 
 use std::env;
+use std::path::{Path, PathBuf};
 
 use oarlock_kernel::{PRELOAD_LIBRARY, SharingAllocator};
 
@@ -31,19 +32,27 @@ extern "C" fn join_run_of_parent() {
 
 /// The environment variables that make a child process part of the run.
 ///
-/// Cargo puts the shared library into the folder of the test executables. `LD_PRELOAD` contains only the library's file
-/// name and not its path, because that variable cannot hold a path with a space.
+/// `LD_PRELOAD` contains only the library's file name and not its path, because that variable cannot hold a path with a
+/// space.
 pub fn environment() -> [(&'static str, String); 2] {
-    let mut folder = env::current_exe().expect("Linux names the running executable");
-    folder.pop();
-    // Without this check, the dynamic linker would only print a warning, and the child would use the real network.
-    assert!(
-        folder.join(PRELOAD_LIBRARY).is_file(),
-        "cargo has not built {PRELOAD_LIBRARY} in {}",
-        folder.display()
-    );
-
+    // Without the library, the dynamic linker would only print a warning, and the child would use the real network.
+    let folder =
+        folder_of_library().unwrap_or_else(|| panic!("cargo has not built {PRELOAD_LIBRARY}"));
     let folder = folder.to_str().filter(|folder| !folder.contains([':', ';']));
     let folder = folder.expect("the path of the target folder must be UTF-8, without `:` or `;`");
     [("LD_PRELOAD", PRELOAD_LIBRARY.to_owned()), ("LD_LIBRARY_PATH", folder.to_owned())]
+}
+
+/// The folder with the latest build of the shared library.
+///
+/// Cargo puts each build of a package into `build/PACKAGE/HASH/out`, and does not tell a test the hashes of its
+/// dependencies. The latest build is never stale, because Cargo has brought the library up to date with the test.
+fn folder_of_library() -> Option<PathBuf> {
+    let test = env::current_exe().expect("Linux names the running executable");
+    let builds = test.ancestors().nth(4)?.join(env!("CARGO_PKG_NAME"));
+    let built_at = |folder: &Path| folder.join(PRELOAD_LIBRARY).metadata().ok()?.modified().ok();
+
+    let folders = builds.read_dir().ok()?.flatten().map(|build| build.path().join("out"));
+    let (_, latest) = folders.filter_map(|folder| Some((built_at(&folder)?, folder))).max()?;
+    Some(latest)
 }

@@ -145,10 +145,11 @@ replace! {
         checked(real())
     }
 
-    fn write(descriptor: c_int, bytes: *const u8, len: usize) -> isize,
+    fn write(descriptor: c_int, bytes: *const libc::c_void, len: usize) -> isize,
     |call, real| {
         // SAFETY: see the parent module.
-        write_bytes(call, descriptor, unsafe { std::slice::from_raw_parts(bytes, len) }, real)
+        let bytes = unsafe { std::slice::from_raw_parts(bytes.cast::<u8>(), len) };
+        write_bytes(call, descriptor, bytes, real)
     }
 
     fn writev(descriptor: c_int, pieces: *const libc::iovec, count: c_int) -> isize,

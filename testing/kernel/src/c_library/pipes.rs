@@ -83,6 +83,6 @@ pub(super) fn write(call: &Call, descriptor: c_int, bytes: &[u8]) -> Result<isiz
 }
 
 replace! {
-    fn read(descriptor: c_int, buffer: *mut u8, len: usize) -> isize,
+    fn read(descriptor: c_int, buffer: *mut libc::c_void, len: usize) -> isize,
     |call, real| transfer(call, descriptor, libc::POLLIN, 0, real)
 }

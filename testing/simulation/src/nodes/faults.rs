@@ -147,7 +147,7 @@ impl Faults {
 
     fn leaders(&self) -> Vec<Host> {
         let health = Operator::at(self.world.any_node()).health();
-        let groups = health.map(|health| health.groups).unwrap_or_default();
+        let groups = health.map_or_default(|health| health.groups);
         groups.iter().filter_map(|group| self.machines.host_of(group.leader?)).collect()
     }
 

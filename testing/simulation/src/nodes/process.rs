@@ -75,14 +75,10 @@ pub(crate) fn run_in_child(
     })
 }
 
-/// The path of `oarlock-sim`. This is the current program, unless that is a test in Cargo's `deps`
-/// directory. In that case it is in the parent directory.
+/// The path of `oarlock-sim`. Cargo names it to a test; otherwise it is the current program.
 fn program() -> PathBuf {
-    let own = env::current_exe().expect("Linux names the program");
-    match own.parent().filter(|folder| folder.ends_with("deps")) {
-        Some(deps) => deps.with_file_name(PROGRAM),
-        None => own,
-    }
+    env::var_os(format!("CARGO_BIN_EXE_{PROGRAM}"))
+        .map_or_else(|| env::current_exe().expect("Linux names the program"), PathBuf::from)
 }
 
 /// The body of the child: runs `seed` of [`Subject::Nodes`](crate::Subject::Nodes), and ends the process.
@@ -150,7 +146,7 @@ fn exit(world: &World, panic: Option<String>) -> ! {
             world.activity.covered_cells()
         },
         counters: world.counters.lock().clone(),
-        checks: world.checks.try_lock().map(|checks| checks.clone()).unwrap_or_default(),
+        checks: world.checks.try_lock().map_or_default(|checks| checks.clone()),
         fingerprint: 0,
     };
     ending.counters.add(Counter::Seeds, ending.failures.is_empty().into());

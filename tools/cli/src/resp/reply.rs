@@ -35,7 +35,7 @@ impl Reply {
 
     /// In an array of names and values, the value for `name`.
     pub fn field(&self, name: &str) -> Option<&Self> {
-        let mut pairs = self.items().chunks_exact(2);
-        pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
+        let (pairs, _) = self.items().as_chunks();
+        pairs.iter().find(|[key, _]| key.bytes() == Some(name.as_bytes())).map(|[_, value]| value)
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn refuse_directory(path: &Path) -> anyhow::Result<()> {
 
 /// Fails if the AOF has writes after the base file at `path`, and warns if that cannot be determined.
 pub(super) fn check_base(path: &Path) -> anyhow::Result<()> {
-    let increments = path.parent().map(increments_in).unwrap_or_default();
+    let increments = path.parent().map_or_default(increments_in);
     let is_empty = |file: &PathBuf| file.metadata().is_ok_and(|it| it.len() == 0);
     if let Some(file) = increments.iter().find(|file| !is_empty(file)) {
         bail!(

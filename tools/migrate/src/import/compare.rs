@@ -64,7 +64,7 @@ fn compare_small(
         [&b"DUMP"[..], b"PEXPIRETIME"].map(|name| Command::new(&[name, &item.record.key]))
     };
     let commands: Vec<_> = batch.iter().flat_map(commands_for).collect();
-    for (item, replies) in batch.iter().zip(session.execute(db, &commands)?.chunks_exact(2)) {
+    for (item, replies) in batch.iter().zip(session.execute(db, &commands)?.as_chunks::<2>().0) {
         let digest = replies[0].bytes().and_then(|payload| {
             let mut digest = Digest::default();
             let kind = RdbReader::visit_payload(payload, |part| digest.add(part)).ok()?;

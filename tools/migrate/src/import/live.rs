@@ -114,7 +114,12 @@ impl Kind {
                 .collect()
         }
         fn scored(reply: &Reply) -> impl Iterator<Item = (&Reply, Option<f64>)> {
-            reply.items().chunks_exact(2).map(|pair| (&pair[0], text_of(&pair[1]).parse().ok()))
+            reply
+                .items()
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .map(|pair| (&pair[0], text_of(&pair[1]).parse().ok()))
         }
         match self {
             Self::Set => unordered(theirs, 1) == unordered(ours, 1),

@@ -270,7 +270,7 @@ fn find_all<'a>(
 fn describe(table: &Table<Handler>, command: &Command) -> Reply {
     let flags = command.flags.iter().filter(|flag| **flag != MayReplicate).map(|flag| flag.name());
     let positions = KeyPositions::of(command);
-    let key_specs = positions.map(|positions| key_specs(command, positions)).unwrap_or_default();
+    let key_specs = positions.map_or_default(|positions| key_specs(command, positions));
     let KeyPositions { first, last, step } = positions.unwrap_or_default();
     let tips = Vec::new();
     let subcommands =

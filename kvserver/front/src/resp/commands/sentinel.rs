@@ -219,7 +219,7 @@ pub(super) fn mode(client: &Client) -> &'static str {
 pub(super) fn master_line(context: &Context<'_>) -> String {
     let view = SentinelView::of(context.front, &context.state.client);
     let status = if view.is_fit() { "ok" } else { "odown" };
-    let address = view.master().map(|it| format!("{}:{}", it.host, it.port)).unwrap_or_default();
+    let address = view.master().map_or_default(|it| format!("{}:{}", it.host, it.port));
     let replicas = view.replicas().len();
     let sentinels = view.status.members.len();
     format!(

@@ -224,7 +224,7 @@ fn getredir(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 fn trackinginfo(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let tracker = context.state.tracker.as_deref();
     let Tracking { mode, skips_own_writes, is_redirect_broken, .. } =
-        tracker.map(|it| it.tracking).unwrap_or_default();
+        tracker.map_or_default(|it| it.tracking);
     let has_opted = tracker.is_some_and(|it| it.has_opted);
     let flags = [
         ("on", tracker.is_some()),

@@ -110,7 +110,7 @@ impl AwaitedKeys {
     }
 
     pub(in crate::resp) fn take_unannounced(&self) -> Vec<u64> {
-        self.own.lock().as_mut().map(|own| mem::take(&mut own.untold)).unwrap_or_default()
+        self.own.lock().as_mut().map_or_default(|own| mem::take(&mut own.untold))
     }
 
     /// Begins an interval. The caller then [notes](Self::note_own) the keys that clients still wait for.

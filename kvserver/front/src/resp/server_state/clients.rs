@@ -180,7 +180,7 @@ impl Client {
     }
 
     pub(super) fn take_kills(&self) -> Vec<Hold> {
-        self.kills.lock().as_mut().map(std::mem::take).unwrap_or_default()
+        self.kills.lock().as_mut().map_or_default(std::mem::take)
     }
 
     /// Blocks until the client, which has no handle, is woken, or until `deadline`.

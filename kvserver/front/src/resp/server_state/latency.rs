@@ -15,7 +15,7 @@ pub(in crate::resp) struct Calls([AtomicU64; BUCKETS]);
 
 impl Calls {
     pub(super) fn add(&self, micros: u64) {
-        let bucket = u64::BITS - micros.saturating_sub(1).leading_zeros();
+        let bucket = micros.saturating_sub(1).bit_width();
         self.0[(bucket as usize).min(BUCKETS - 1)].fetch_add(1, Ordering::Relaxed);
     }
 

@@ -81,7 +81,7 @@ impl Scan for Words<'_> {
         // branch.
         let count = edges.count_ones() as usize;
         let room: &mut [u32; 64] = (&mut self.edges[self.count..][..64]).try_into().expect("64");
-        for (group, places) in room.chunks_exact_mut(8).enumerate() {
+        for (group, places) in room.as_chunks_mut::<8>().0.iter_mut().enumerate() {
             if group >= 2 && count <= group * 8 {
                 break;
             }

@@ -75,7 +75,7 @@ fn expandable_words(command: &str) -> BTreeSet<String> {
 fn expand(word: &str, folder: &Path) -> BTreeSet<PathBuf> {
     let mut shell = Command::new("/bin/sh");
     shell.arg("-c").arg(format!(r"printf '%s\0' {word}")).current_dir(folder);
-    let output = shell.output().map(|output| output.stdout).unwrap_or_default();
+    let output = shell.output().map_or_default(|output| output.stdout);
 
     let names = output.split(|&byte| byte == 0).map(|name| PathBuf::from(OsStr::from_bytes(name)));
     names.filter(|name| folder.join(name).is_file()).collect()

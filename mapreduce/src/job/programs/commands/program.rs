@@ -386,7 +386,7 @@ fn describe(command: &Launcher, error: RunError, place: &str) -> Failure {
         RunError::Command(failure) => failure,
     };
     let messages = if messages.is_empty() { "(nothing on standard error)" } else { &messages };
-    let hint = hint.map(|hint| format!("\nhint: {hint}")).unwrap_or_default();
+    let hint = hint.map_or_default(|hint| format!("\nhint: {hint}"));
     Failure(format!("`{}` failed ({status}) at {place}\n{messages}{hint}", command.text))
 }
 

@@ -108,7 +108,7 @@ impl LockTracker {
     }
 
     fn latest(&self) -> LockState {
-        self.states.last_key_value().map(|(_, state)| *state).unwrap_or_default()
+        self.states.last_key_value().map_or_default(|(_, state)| *state)
     }
 
     /// Checks a peer's locks `after` it has applied the command at `index`. `seq` is the command's

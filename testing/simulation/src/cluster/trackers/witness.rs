@@ -38,7 +38,7 @@ fn id_and_fingerprint(entry: &Entry) -> (EntryId, u64) {
 impl DurableState {
     pub(crate) fn of(recovered: &Recovered) -> Self {
         let snapshot = recovered.snapshot.as_ref();
-        let meta = snapshot.map(|snapshot| snapshot.meta.clone()).unwrap_or_default();
+        let meta = snapshot.map_or_default(|snapshot| snapshot.meta.clone());
         Self {
             hard_state: recovered.hard_state,
             base: meta.last_included,
