@@ -216,11 +216,15 @@ fn a_message_above_the_reply_limit_disconnects_subscribers_only_if_one_needs_it(
 /// A link that delays each read by 100 ms needs more than 4 s for a message of this size.
 const MESSAGE_BYTES: usize = 3 << 20;
 
-/// Starts a gateway that receives everything from `nodes` over the link `replies`.
-fn gateway_behind(nodes: &Nodes, replies: &Arc<Link>) -> (Vec<Proxy>, Gateway) {
+/// Starts a gateway that sends everything to `nodes` over the link `requests`, and receives over `replies`.
+fn gateway_behind(
+    nodes: &Nodes,
+    requests: &Arc<Link>,
+    replies: &Arc<Link>,
+) -> (Vec<Proxy>, Gateway) {
     let proxy_to = |node: String| {
-        let replies = Arc::clone(replies);
-        let route = move |_: &_| Route::over_links(Arc::default(), Arc::clone(&replies));
+        let (requests, replies) = (Arc::clone(requests), Arc::clone(replies));
+        let route = move |_: &_| Route::over_links(Arc::clone(&requests), Arc::clone(&replies));
         Proxy::start(free_addr(), node.parse().unwrap(), route).unwrap()
     };
     let proxies: Vec<_> = addrs_of(nodes).into_iter().map(proxy_to).collect();
@@ -228,11 +232,35 @@ fn gateway_behind(nodes: &Nodes, replies: &Arc<Link>) -> (Vec<Proxy>, Gateway) {
     (proxies, Gateway::start(&addrs, ""))
 }
 
+/// The node drops a call that has been held up for 3 s. The gateway does not give up on that node, because it keeps
+/// receiving a long reply from it.
+#[virtual_time::test]
+fn a_cluster_wide_command_that_is_dropped_during_a_long_transfer_is_retried() {
+    let nodes = Nodes::start();
+    execute(&mut nodes.redis(1), "SETRANGE long 1000000 x");
+    let (requests, replies) = (Arc::<Link>::default(), Arc::<Link>::default());
+    let (_proxies, gateway) = gateway_behind(&nodes, &requests, &replies);
+    let (mut reading, mut asking) = (gateway.redis(), gateway.redis());
+    // The leader becomes the coordinator once it has served the gateway for a while.
+    sleep(Duration::from_secs(3));
+
+    replies.slow(Duration::from_millis(400));
+    reading.send_packed_command(b"GETEX long EX 900\r\n").unwrap();
+    sleep(Duration::from_secs(1));
+    requests.cut();
+    asking.send_packed_command(b"PUBSUB NUMPAT\r\n").unwrap();
+    sleep(Duration::from_millis(3500));
+    requests.heal();
+    replies.heal();
+
+    assert_eq!(asking.recv_response(), Ok(Value::Int(0)));
+}
+
 #[virtual_time::test]
 fn a_long_message_arrives_while_clients_keep_blocking_on_new_keys() {
     let nodes = Nodes::start();
     let replies = Arc::<Link>::default();
-    let (_proxies, gateway) = gateway_behind(&nodes, &replies);
+    let (_proxies, gateway) = gateway_behind(&nodes, &Arc::default(), &replies);
     let mut subscriber = gateway.redis();
     let mut workers = [(); 16].map(|()| gateway.redis());
     execute(&mut subscriber, "SUBSCRIBE news");
@@ -255,7 +283,7 @@ fn a_long_message_arrives_while_clients_keep_blocking_on_new_keys() {
 fn a_long_message_is_transferred_once_and_no_event_is_lost_when_the_filter_grows() {
     let nodes = Nodes::start();
     let replies = Arc::<Link>::default();
-    let (_proxies, gateway) = gateway_behind(&nodes, &replies);
+    let (_proxies, gateway) = gateway_behind(&nodes, &Arc::default(), &replies);
     let mut publisher = nodes.redis(1);
     let [mut subscriber, mut worker] = [(); 2].map(|()| gateway.redis());
     execute(&mut subscriber, "SUBSCRIBE news");
@@ -295,7 +323,7 @@ fn a_long_message_is_transferred_once_and_no_event_is_lost_when_the_filter_grows
 fn a_short_command_does_not_wait_behind_a_long_message() {
     let nodes = Nodes::start();
     let replies = Arc::<Link>::default();
-    let (_proxies, gateway) = gateway_behind(&nodes, &replies);
+    let (_proxies, gateway) = gateway_behind(&nodes, &Arc::default(), &replies);
     let [mut subscriber, mut client] = [(); 2].map(|()| gateway.redis());
     execute(&mut subscriber, "SUBSCRIBE news");
 

@@ -21,7 +21,7 @@ pub(super) type OnReply = Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>;
 
 pub(super) struct CoordinatorCalls {
     nodes: Arc<Nodes>,
-    /// A failed call is retried until this long after its first attempt.
+    /// A failed call is retried until this long after its first attempt; see [`Self::repeat`].
     timeout: Duration,
     /// The calls that wait for their next attempt; `None` once the gateway has stopped.
     failed: Mutex<Option<Vec<CoordinatorCall>>>,
@@ -63,12 +63,18 @@ impl CoordinatorCalls {
         self.failed.lock().as_ref().is_some_and(|it| !it.is_empty())
     }
 
-    /// Retries the failed calls. Those whose deadline has passed get an error instead.
-    pub(super) fn repeat(self: &Arc<Self>) {
+    /// Retries the failed calls. Those whose deadline has passed get an error instead. `has_leader` says whether any node
+    /// reports a leader of group 1.
+    ///
+    /// A long transfer to or from the coordinator can use up a call's time in a single attempt. That is no outage, so
+    /// no call times out during a transfer, unless group 1 has no leader.
+    pub(super) fn repeat(self: &Arc<Self>, has_leader: bool) {
         let now = Instant::now();
+        let is_link_busy =
+            has_leader && self.nodes.coordinator().is_some_and(|end| end.is_transferring());
         let failed = self.failed.lock().as_mut().map_or_default(std::mem::take);
         for call in failed {
-            if now < call.deadline {
+            if now < call.deadline || is_link_busy {
                 self.attempt(call);
                 continue;
             }

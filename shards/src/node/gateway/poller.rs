@@ -420,7 +420,7 @@ impl Section for NodePoller {
             // A call may have failed because the coordinator node lacks this gateway's subscriber counts. A gateway
             // without subscribers does not send its counts periodically, so send them now, before the retry.
             self.front().iter().for_each(|front| front.probe_nodes());
-            self.coordinator.repeat();
+            self.coordinator.repeat(hint_of(FIRST, &findings.reports).leader.is_some());
         }
         self.front().iter().for_each(|front| front.announce_at_nodes(beat, ANNOUNCE));
     }
