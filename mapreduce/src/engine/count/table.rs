@@ -117,13 +117,13 @@ impl Table {
                 break;
             }
 
-            let (spans, _) = spans.as_chunks::<2>();
-            for (entry, span) in batch.iter_mut().zip(spans) {
+            let (pairs, _) = spans.as_chunks::<2>();
+            for (entry, span) in batch.iter_mut().zip(pairs) {
                 *entry = self.entry(text, span[0] as usize, span[1] as usize);
                 simd::prefetch(&self.slots, entry.hash as usize & (self.slots.len() - 1));
             }
 
-            for (entry, span) in batch[..spans.len()].iter().zip(spans) {
+            for (entry, span) in batch[..pairs.len()].iter().zip(pairs) {
                 if entry.is_long() {
                     self.count_long(entry, &text[span[0] as usize..span[1] as usize]);
                 } else {
