@@ -232,28 +232,35 @@ fn gateway_behind(
     (proxies, Gateway::start(&addrs, ""))
 }
 
-/// The node drops a call that has been held up for 3 s. The gateway does not give up on that node, because it keeps
-/// receiving a long reply from it.
+/// The call is held up for longer than its timeout. The gateway does not give up on the node, because it keeps receiving
+/// a long reply from it. In the end the node drops the call as stale, or hangs.
 #[virtual_time::test]
-fn a_cluster_wide_command_that_is_dropped_during_a_long_transfer_is_retried() {
-    let nodes = Nodes::start();
-    execute(&mut nodes.redis(1), "SETRANGE long 1000000 x");
-    let (requests, replies) = (Arc::<Link>::default(), Arc::<Link>::default());
-    let (_proxies, gateway) = gateway_behind(&nodes, &requests, &replies);
-    let (mut reading, mut asking) = (gateway.redis(), gateway.redis());
-    // The leader becomes the coordinator once it has served the gateway for a while.
-    sleep(Duration::from_secs(3));
+fn a_cluster_wide_command_that_is_lost_during_a_long_transfer_is_retried() {
+    for does_hang in [false, true] {
+        let nodes = Nodes::start();
+        let leader = nodes.leader();
+        execute(&mut nodes.redis(1), "SETRANGE long 1000000 x");
+        let (requests, replies) = (Arc::<Link>::default(), Arc::<Link>::default());
+        let (_proxies, gateway) = gateway_behind(&nodes, &requests, &replies);
+        let (mut reading, mut asking) = (gateway.redis(), gateway.redis());
+        // The leader becomes the coordinator once it has served the gateway for a while.
+        sleep(Duration::from_secs(3));
 
-    replies.slow(Duration::from_millis(400));
-    reading.send_packed_command(b"GETEX long EX 900\r\n").unwrap();
-    sleep(Duration::from_secs(1));
-    requests.cut();
-    asking.send_packed_command(b"PUBSUB NUMPAT\r\n").unwrap();
-    sleep(Duration::from_millis(3500));
-    requests.heal();
-    replies.heal();
+        replies.slow(Duration::from_millis(400));
+        reading.send_packed_command(b"GETEX long EX 900\r\n").unwrap();
+        sleep(Duration::from_secs(1));
+        requests.cut();
+        asking.send_packed_command(b"ACL USERS\r\n").unwrap();
+        sleep(Duration::from_millis(3500));
+        if does_hang {
+            nodes.signal(leader, Signal::STOP);
+        }
+        requests.heal();
+        replies.heal();
 
-    assert_eq!(asking.recv_response(), Ok(Value::Int(0)));
+        let users = Value::Array(vec![Value::BulkString(b"default".to_vec())]);
+        assert_eq!(asking.recv_response(), Ok(users), "hang: {does_hang}");
+    }
 }
 
 #[virtual_time::test]

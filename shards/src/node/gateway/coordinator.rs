@@ -6,10 +6,12 @@
 //! used. Each retry chooses the coordinator again.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::users::PasswordHash;
 use oarlock_kvserver::ExecuteError;
+use oarlock_kvserver::heartbeat::BEAT;
 use oarlock_rpc::{Completion, End as _, Method, codec};
 use parking_lot::Mutex;
 
@@ -21,8 +23,11 @@ pub(super) type OnReply = Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>;
 
 pub(super) struct CoordinatorCalls {
     nodes: Arc<Nodes>,
-    /// A failed call is retried until this long after its first attempt; see [`Self::repeat`].
+    /// A failed call is retried until this long after its first attempt. The time that an attempt spends behind a long
+    /// transfer does not count, because a slow link is not an outage.
     timeout: Duration,
+    /// The number of regular heartbeats at which a long transfer to or from the coordinator was in progress.
+    transfer_beats: AtomicU32,
     /// The calls that wait for their next attempt; `None` once the gateway has stopped.
     failed: Mutex<Option<Vec<CoordinatorCall>>>,
 }
@@ -36,7 +41,8 @@ struct CoordinatorCall {
 
 impl CoordinatorCalls {
     pub(super) fn new(nodes: Arc<Nodes>, timeout: Duration) -> Arc<Self> {
-        Arc::new(Self { nodes, timeout, failed: Mutex::new(Some(Vec::new())) })
+        let failed = Mutex::new(Some(Vec::new()));
+        Arc::new(Self { nodes, timeout, transfer_beats: AtomicU32::new(0), failed })
     }
 
     pub(super) fn call(self: &Arc<Self>, method: Method, args: Vec<u8>, done: OnReply) {
@@ -59,22 +65,24 @@ impl CoordinatorCalls {
         coordinator.start(CHECK_PASSWORD, password.to_string().into_bytes(), done);
     }
 
+    /// Called at each regular heartbeat while group 1 has a leader. Without a leader the calls time out as usual,
+    /// however busy the link is.
+    pub(super) fn note_transfer(&self) {
+        if self.nodes.coordinator().is_some_and(|end| end.is_transferring()) {
+            self.transfer_beats.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     pub(super) fn has_failed_calls(&self) -> bool {
         self.failed.lock().as_ref().is_some_and(|it| !it.is_empty())
     }
 
-    /// Retries the failed calls. Those whose deadline has passed get an error instead. `has_leader` says whether any node
-    /// reports a leader of group 1.
-    ///
-    /// A long transfer to or from the coordinator can use up a call's time in a single attempt. That is no outage, so
-    /// no call times out during a transfer, unless group 1 has no leader.
-    pub(super) fn repeat(self: &Arc<Self>, has_leader: bool) {
+    /// Retries the failed calls. Those whose deadline has passed get an error instead.
+    pub(super) fn repeat(self: &Arc<Self>) {
         let now = Instant::now();
-        let is_link_busy =
-            has_leader && self.nodes.coordinator().is_some_and(|end| end.is_transferring());
         let failed = self.failed.lock().as_mut().map_or_default(std::mem::take);
         for call in failed {
-            if now < call.deadline || is_link_busy {
+            if now < call.deadline {
                 self.attempt(call);
                 continue;
             }
@@ -98,9 +106,14 @@ impl CoordinatorCalls {
         let method = call.method;
         let args = call.args.clone();
         let calls = Arc::downgrade(self);
+        let beats_before = self.transfer_beats.load(Ordering::Relaxed);
         let done = Completion::new(move |reply| match (reply, calls.upgrade()) {
             (Some(reply), _) => (call.done)(Ok(reply)),
-            (None, Some(calls)) => calls.on_failure(call),
+            (None, Some(calls)) => {
+                let beats = calls.transfer_beats.load(Ordering::Relaxed).wrapping_sub(beats_before);
+                calls
+                    .on_failure(CoordinatorCall { deadline: call.deadline + BEAT * beats, ..call });
+            }
             (None, None) => (call.done)(Err(ExecuteError::Stopped)),
         });
         coordinator.start(method, args, done.patient());

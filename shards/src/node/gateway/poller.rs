@@ -416,11 +416,14 @@ impl Section for NodePoller {
         if beat.is_every(REST_INTERVAL) {
             self.report_cross_slot_commands();
         }
+        if is_regular && hint_of(FIRST, &findings.reports).leader.is_some() {
+            self.coordinator.note_transfer();
+        }
         if is_regular && self.coordinator.has_failed_calls() {
             // A call may have failed because the coordinator node lacks this gateway's subscriber counts. A gateway
             // without subscribers does not send its counts periodically, so send them now, before the retry.
             self.front().iter().for_each(|front| front.probe_nodes());
-            self.coordinator.repeat(hint_of(FIRST, &findings.reports).leader.is_some());
+            self.coordinator.repeat();
         }
         self.front().iter().for_each(|front| front.announce_at_nodes(beat, ANNOUNCE));
     }
