@@ -21,7 +21,8 @@ use redis::Commands as _;
 use crate::support::clocks::with_clock_ahead;
 use crate::support::commands::fencing_number;
 use crate::support::processes::{
-    Nodes, PATIENCE, Start, program, redis_at, run, run_err, run_ok, wait_for,
+    Nodes, PATIENCE, Start, host_of, is_simulated, program, redis_at, run, run_err, run_ok,
+    wait_for,
 };
 
 /// The simulated host of a tool whose clock is wrong.
@@ -151,19 +152,19 @@ fn point_in_time_recovery_has_exactly_the_writes_acknowledged_by_then_across_lea
     assert!(error.contains("no copy of group 3") && error.contains("--with"), "{error}");
 }
 
-#[virtual_time::test]
-fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
-    let (mut nodes, backup_dir) = archiving_nodes();
-    let mut redis = nodes.redis(1);
-    redis.set::<_, _, ()>("key", "v").unwrap();
-    let lost_moment = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+fn health_of(nodes: &Nodes) -> String {
+    String::from_utf8(run(&["health", "--json", "--addr", &nodes.client_addr(1)]).stdout).unwrap()
+}
 
+/// Makes a gap in the archive: deletes it while the backup directory is unavailable, and writes the key `meanwhile`.
+fn lose_archive(nodes: &Nodes, backup_dir: &str) {
     // Wait until every node has archived a later write. After an error, a node starts a new archive
     // file, which repeats its last archived entry and continues from there. So a node that lagged
-    // behind would fill in the gap that this test wants to create.
+    // behind would fill in the gap.
+    let mut redis = nodes.redis(1);
     redis.set::<_, _, ()>("key", "marker").unwrap();
     let archive =
-        fs::read_dir(&backup_dir).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
+        fs::read_dir(backup_dir).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
     let has_marker = |bytes: &Vec<u8>| bytes.windows(6).any(|it| it == b"marker");
     wait_for("each node has archived the marker", || {
         let files = fs::read_dir(archive.join("group-1"))
@@ -171,24 +172,51 @@ fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
             .filter_map(|it| fs::read(it.ok()?.path()).ok());
         (files.filter(has_marker).count() >= 3).then_some(())
     });
-    wait_until_restorable(&backup_dir);
 
     let aside = format!("{backup_dir}-aside");
-    fs::rename(&backup_dir, &aside).unwrap();
-    let health = || {
-        String::from_utf8(run(&["health", "--json", "--addr", &nodes.client_addr(1)]).stdout)
-            .unwrap()
-    };
+    fs::rename(backup_dir, &aside).unwrap();
     wait_for("a finding at each node", || {
-        (health().matches("archive_failed").count() == 3).then_some(())
+        (health_of(nodes).matches("archive_failed").count() == 3).then_some(())
     });
     redis.set::<_, _, ()>("meanwhile", "v").unwrap();
     fs::remove_dir_all(Path::new(&aside).join(archive.file_name().unwrap())).unwrap();
-    fs::rename(&aside, &backup_dir).unwrap();
+    fs::rename(&aside, backup_dir).unwrap();
+}
+
+#[virtual_time::test]
+fn a_gap_gets_a_new_backup_although_the_clocks_were_set_back_after_the_last_one() {
+    // Only the simulated kernel can set the clock of a running node.
+    if !is_simulated() {
+        return;
+    }
+    let (nodes, backup_dir) = archiving_nodes();
+    lose_archive(&nodes, &backup_dir);
+    wait_until_restorable(&backup_dir);
+    wait_for("no finding", || (!health_of(&nodes).contains("archive_")).then_some(()));
+    let count_backups = || fs::read_dir(&backup_dir).unwrap().count();
+    let backups = count_backups();
+
+    (1..=3).for_each(|id| host_of(id).set_wall_error_millis(-3_600_000));
+    lose_archive(&nodes, &backup_dir);
+
+    wait_for("the gap is reported", || health_of(&nodes).contains("archive_gap").then_some(()));
+    wait_for("a new backup", || (count_backups() > backups).then_some(()));
+}
+
+#[virtual_time::test]
+fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
+    let (mut nodes, backup_dir) = archiving_nodes();
+    let mut redis = nodes.redis(1);
+    redis.set::<_, _, ()>("key", "v").unwrap();
+    let lost_moment = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+
+    wait_until_restorable(&backup_dir);
+    lose_archive(&nodes, &backup_dir);
 
     wait_until_restorable(&backup_dir);
     assert!((1..=3).any(|id| nodes.log(id).text().contains("has a gap before entry")));
-    wait_for("no finding", || (!health().contains("archive_")).then_some(()));
+    wait_for("no finding", || (!health_of(&nodes).contains("archive_")).then_some(()));
+    let aside = format!("{backup_dir}-aside");
     for (until, cause) in [
         (&*lost_moment, "the archive lacks"),
         ("2999-01-01T00:00:00Z", "in the future"),

@@ -37,7 +37,8 @@ const SUSPECTS_MAX: usize = 256;
 struct Run {
     first: u64,
     last: u64,
-    /// The Unix time of its first sync, in seconds.
+    /// The Unix time of its first sync, in seconds. It is never earlier than the newest backup that was known then,
+    /// which may have been dated by another clock, or before this node's clock was set back.
     began: u64,
 }
 
@@ -88,6 +89,8 @@ pub(crate) struct Runs {
     /// `None` if the group's files are lost.
     latest: BTreeMap<u64, Option<Run>>,
     suspects: Vec<Suspect>,
+    /// The Unix time of the newest backup at the last [`review`].
+    newest_backup: u64,
     /// The Unix time at which this node detected that its directory was rolled back.
     pub(in crate::backup) forked_at: Option<u64>,
     pub(in crate::backup) oldest_backup: Option<u64>,
@@ -112,7 +115,7 @@ impl Runs {
             run.last = last;
             return;
         }
-        let run = Run { first, last, began: unix_time().as_secs() };
+        let run = Run { first, last, began: unix_time().as_secs().max(self.newest_backup) };
         let has_predecessor = self.latest.insert(group, Some(run)).is_some();
         if first > 1 && self.suspects.len() < SUSPECTS_MAX {
             self.suspects.push(Suspect {
@@ -148,10 +151,11 @@ impl Runs {
         });
     }
 
-    /// Restarts the count of completed backups wherever it has reached a backup that is dated after the Unix time
-    /// `latest`. That happens if this node's clock is set back. The node ignores such backups from then on, so the count
-    /// would otherwise stand still until the clock has caught up.
-    pub(in crate::backup) fn forget_backups_after(&mut self, latest: u64) {
+    /// Discards the recorded times that are after the Unix time `latest`, which exist if this node's clock was set
+    /// back. The node ignores backups with such dates, so no backup could end a gap or a fork until the clock has caught
+    /// up.
+    pub(in crate::backup) fn forget_times_after(&mut self, latest: u64) {
+        self.forked_at = self.forked_at.map(|time| time.min(latest));
         for suspect in &mut self.suspects {
             suspect.backups_seen.take_if(|(seen, _)| *seen > latest);
         }
@@ -186,6 +190,7 @@ pub(in crate::backup) fn review(
     others: &[ArchiveReport],
     grace: Duration,
 ) {
+    runs.lock().newest_backup = newest;
     runs.lock().suspects.retain_mut(|it| it.still_matters(newest));
     let suspects = runs.lock().suspects.clone();
 

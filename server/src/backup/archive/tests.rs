@@ -196,7 +196,7 @@ fn a_gap_ends_with_the_second_new_backup_after_the_clock_was_set_back() {
         (30, 100, false),
     ];
     for (newest, latest, is_gap) in checks {
-        queue.runs.lock().forget_backups_after(latest);
+        queue.runs.lock().forget_times_after(latest);
         review(&queue.runs, &shelf.archive(), newest, &[], Duration::ZERO);
         assert_eq!(queue.runs.lock().gaps() == [1], is_gap, "{newest}");
     }
@@ -210,6 +210,10 @@ fn a_node_whose_log_was_rolled_back_behind_its_archive_requests_a_backup() {
         look_for_fork(&queue.runs, &shelf.archive(), 1, (unix_time(), last_index));
         assert_eq!(queue.runs.lock().report().needs_backup_after.is_some(), is_fork);
     }
+
+    // The clock is set back.
+    queue.runs.lock().forget_times_after(100);
+    assert_eq!(queue.runs.lock().report().needs_backup_after, Some(100));
 }
 
 #[test]

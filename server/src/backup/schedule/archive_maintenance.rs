@@ -70,7 +70,7 @@ impl ArchiveMaintenance {
             gaps::look_for_fork(&self.queue.runs, &self.archive, self.node, start);
             gaps::recall(&self.queue.runs, &self.archive, self.node, start.0);
         }
-        self.queue.runs.lock().forget_backups_after(latest);
+        self.queue.runs.lock().forget_times_after(latest);
         gaps::review(&self.queue.runs, &self.archive, newest, &reports, GRACE);
         reports.push(self.queue.runs.lock().report());
         reports.iter().any(|report| report.needs_backup_after >= Some(newest))

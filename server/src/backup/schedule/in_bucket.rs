@@ -239,6 +239,8 @@ impl InBucket {
     fn forget_repaired_fork(&mut self, context: &CheckContext<'_>) {
         let newest = self.newest_in(freshest(&self.contents(), context.all_contents()), context);
         let Some((queue, newest)) = self.queue.as_ref().zip(newest) else { return };
+        // If the clock was set back, new backups are dated before the one that was recorded.
+        self.newest_at_fork.take_if(|time| *time > self.inventory.latest);
         let mut runs = queue.runs.lock();
         if runs.forked_at.is_some() && newest > *self.newest_at_fork.get_or_insert(newest) {
             runs.forked_at = None;

@@ -189,8 +189,10 @@ impl Destination for OnDisk {
             .others
             .iter()
             .filter(|(_, it)| self.can_serve(it, context) || it.activity == Activity::Working);
+        // A time in the future means that the clock was set back.
+        let last_extra = self.extra_backup.filter(|time| *time <= context.now);
         let is_extra_due =
-            self.has_gap && is_due(self.extra_backup, context.now, self.policy.every.as_secs());
+            self.has_gap && is_due(last_extra, context.now, self.policy.every.as_secs());
         if is_extra_due
             && falls_to(context.me, others.clone().map(|(node, it)| (*node, it.activity)))
         {
