@@ -250,7 +250,7 @@ fn a_cluster_wide_command_that_is_lost_during_a_long_transfer_is_retried() {
         reading.send_packed_command(b"GETEX long EX 900\r\n").unwrap();
         sleep(Duration::from_secs(1));
         requests.cut();
-        asking.send_packed_command(b"ACL USERS\r\n").unwrap();
+        asking.send_packed_command(b"PUBSUB NUMPAT\r\n").unwrap();
         sleep(Duration::from_millis(3500));
         if does_hang {
             nodes.signal(leader, Signal::STOP);
@@ -258,8 +258,7 @@ fn a_cluster_wide_command_that_is_lost_during_a_long_transfer_is_retried() {
         requests.heal();
         replies.heal();
 
-        let users = Value::Array(vec![Value::BulkString(b"default".to_vec())]);
-        assert_eq!(asking.recv_response(), Ok(users), "hang: {does_hang}");
+        assert_eq!(asking.recv_response(), Ok(Value::Int(0)), "hang: {does_hang}");
     }
 }
 
