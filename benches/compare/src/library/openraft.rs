@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
 use openraft::impls::TokioRuntime;
+use openraft::raft::WriteOption;
 use openraft::{BasicNode, Config, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
@@ -116,7 +117,8 @@ impl System for OpenRaft {
         let commands: Vec<Command> = commands.collect();
         let node = self.nodes[self.leader].clone();
         let window = Arc::clone(window);
-        let written = self.runtime.block_on(node.client_write_many(commands));
+        let written =
+            self.runtime.block_on(node.client_write_many(commands, WriteOption::default()));
         let mut written = written.expect("a node that runs").ready_chunks(1000);
         // Each task waits for the previous task, so that `window` receives the results in the order
         // of the commands.
