@@ -55,7 +55,7 @@ pub fn now() -> std::time::Instant {
 /// [`Duration::MAX`](std::time::Duration::MAX) does not overflow.
 #[doc(hidden)]
 pub fn deadline_in(timeout: std::time::Duration) -> std::time::Instant {
-    const LONG: std::time::Duration = std::time::Duration::from_hours(262800);
+    const LONG: std::time::Duration = std::time::Duration::from_hours(30 * 365 * 24);
     now() + timeout.min(LONG)
 }
 

@@ -24,7 +24,7 @@ const CLOCK_DRIFT_PERCENT: u32 = 1;
 const NANOS_PER_MILLI: u128 = 1_000_000;
 
 /// A longer time to live is cut to a hundred years.
-const TIME_TO_LIVE_MAX: Duration = Duration::from_hours(876000);
+const TIME_TO_LIVE_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// A lock that a [`Clerk`] has taken. It ends with [`Clerk::unlock`], or when its time to live
 /// passes without a renewal.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const DEFAULT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A longer time from the command line could overflow an `Instant`.
-const TIME_MAX: Duration = Duration::from_hours(262800);
+const TIME_MAX: Duration = Duration::from_hours(30 * 365 * 24);
 
 /// The time limit for a series of attempts. The limit expires when `time_max` has passed since the last attempt that
 /// made progress.

@@ -8,7 +8,7 @@ use super::finding::{Finding, Kind, Severity, capitalized};
 use super::monitor::{Gauge, Notes};
 
 /// The health report and the log start warning this long before an [`Expiry`].
-pub(crate) const WARNING_PERIOD: Duration = Duration::from_hours(336);
+pub(crate) const WARNING_PERIOD: Duration = Duration::from_hours(14 * 24);
 
 /// The earliest expiry among the certificates that a node's TLS depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -19,7 +19,7 @@ use crate::tcp::{Errno, Network};
 pub(crate) const MONOTONIC_START: Duration = Duration::from_secs(1_000_000);
 
 /// The true Unix time at the start.
-pub(crate) const WALL_START: Duration = Duration::from_hours(500000);
+pub(crate) const WALL_START: Duration = Duration::from_hours(500_000);
 
 const DEFAULT_MEMORY_BYTES: u64 = 8 << 30;
 

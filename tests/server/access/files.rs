@@ -68,7 +68,7 @@ fn common_variations_in_the_format_of_files_are_accepted() {
         fs::write(&file, bytes).unwrap();
         let files = TlsFiles::new(Some(file.clone()), Some(file), None);
         let server = TlsServer::load(files, ClientCertificates::Ignored).unwrap();
-        assert_eq!(server.expires_at(), SystemTime::UNIX_EPOCH + Duration::from_hours(1176024));
+        assert_eq!(server.expires_at(), SystemTime::UNIX_EPOCH + Duration::from_hours(1_176_024));
     }
 }
 

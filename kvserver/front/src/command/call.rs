@@ -18,7 +18,7 @@ use super::value::Value;
 use crate::resp::front_end_command_of;
 
 /// A timeout of this length, about a century, is treated as no timeout.
-const FOREVER: Duration = Duration::from_hours(876000);
+const FOREVER: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// How a command reaches the store: directly inside a node, or over the network from a remote
 /// client. Each command gets its own link.
