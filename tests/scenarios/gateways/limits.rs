@@ -223,7 +223,8 @@ fn gateway_behind(
     replies: &Arc<Link>,
 ) -> (Vec<Proxy>, Gateway) {
     let proxy_to = |node: String| {
-        let (requests, replies) = (Arc::clone(requests), Arc::clone(replies));
+        let requests = Arc::clone(requests);
+        let replies = Arc::clone(replies);
         let route = move |_: &_| Route::over_links(Arc::clone(&requests), Arc::clone(&replies));
         Proxy::start(free_addr(), node.parse().unwrap(), route).unwrap()
     };
@@ -240,9 +241,11 @@ fn a_cluster_wide_command_that_is_lost_during_a_long_transfer_is_retried() {
         let nodes = Nodes::start();
         let leader = nodes.leader();
         execute(&mut nodes.redis(1), "SETRANGE long 1000000 x");
-        let (requests, replies) = (Arc::<Link>::default(), Arc::<Link>::default());
+        let requests = Arc::<Link>::default();
+        let replies = Arc::<Link>::default();
         let (_proxies, gateway) = gateway_behind(&nodes, &requests, &replies);
-        let (mut reading, mut asking) = (gateway.redis(), gateway.redis());
+        let mut reading = gateway.redis();
+        let mut asking = gateway.redis();
         // The leader becomes the coordinator once it has served the gateway for a while.
         sleep(Duration::from_secs(3));
 
