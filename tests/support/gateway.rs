@@ -1,10 +1,11 @@
 //! A process of `oarlock gateway`.
 
-use std::net::SocketAddr;
+use std::io;
+use std::net::{SocketAddr, TcpStream};
 
-use oarlock_processes::{Process, free_addr};
+use oarlock_processes::{Process, Proxy, Route, free_addr};
 
-use super::processes::{Nodes, PATIENCE, oarlock, redis_at, wait_for};
+use super::processes::{Nodes, PATIENCE, Start, oarlock, redis_at, wait_for};
 
 /// Dropping it kills the gateway.
 pub(crate) struct Gateway {
@@ -26,7 +27,7 @@ impl Gateway {
             .args(flags.split_whitespace());
 
         let process = Process::start(&mut command, dir.path().join("log")).unwrap();
-        wait_for("the gateway listens", || std::net::TcpStream::connect(http_addr).ok());
+        wait_for("the gateway listens", || TcpStream::connect(http_addr).ok());
         Self { process, addr, http_port: http_addr.port(), _dir: dir }
     }
 
@@ -34,6 +35,12 @@ impl Gateway {
     /// look like an outage.
     pub(crate) fn to(nodes: &Nodes, flags: &str) -> Self {
         Self::start(&addrs_of(nodes), &format!("--wait {}s {flags}", PATIENCE.as_secs()))
+    }
+
+    /// A gateway that joins the nodes through these `proxies`, from [`nodes_behind_proxies`].
+    pub(crate) fn behind(proxies: &[Proxy], flags: &str) -> Self {
+        let addrs: Vec<_> = proxies.iter().map(|proxy| proxy.addr().to_string()).collect();
+        Self::start(&addrs, flags)
     }
 
     pub(crate) fn redis(&self) -> redis::Connection {
@@ -45,4 +52,21 @@ impl Gateway {
 
 pub(crate) fn addrs_of(nodes: &Nodes) -> Vec<String> {
     (1..=3).map(|id| nodes.client_addr(id)).collect()
+}
+
+/// Starts three nodes that a gateway can reach only through proxies, which forward each connection by a `route`.
+///
+/// The nodes advertise the addresses of the proxies. It is not enough to give a gateway those addresses with `--join`:
+/// if it learns a node's own address from another node before the proxy has replied, it connects there directly.
+pub(crate) fn nodes_behind_proxies(
+    route: impl Fn(&TcpStream) -> io::Result<Route> + Clone + Send + Sync + 'static,
+) -> (Nodes, Vec<Proxy>) {
+    let advertised = [(); 3].map(|()| free_addr());
+    let start = Start { advertised: Some(advertised), ..Start::default() };
+    let nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
+
+    let proxy_to = |(id, addr)| Proxy::start(addr, nodes.addrs(id).client, route.clone()).unwrap();
+    let proxies = (1..).zip(advertised).map(proxy_to).collect();
+    nodes.wait_for_bootstrap();
+    (nodes, proxies)
 }

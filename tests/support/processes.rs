@@ -103,6 +103,8 @@ pub(crate) struct Start {
     pub(crate) args: Vec<String>,
     /// For each node, how many seconds its wall clock is ahead.
     pub(crate) clocks_ahead: [i32; INITIAL_NODES],
+    /// The client addresses that the nodes advertise, if those differ from the ones on which they listen.
+    pub(crate) advertised: Option<[SocketAddr; INITIAL_NODES]>,
 }
 
 /// The three initial nodes of a cluster, and the nodes that join it, each in its own process.
@@ -222,7 +224,14 @@ impl Nodes {
             return serve.flag("--join", self.client_addr(other));
         }
         let peer_addr = |other: usize| self.initial_addrs[other - 1].peer;
-        serve.peers(INITIAL_NODES, peer_addr).flags(&self.start.args)
+        let serve = match self.start.advertised {
+            None => serve.peers(INITIAL_NODES, peer_addr),
+            Some(advertised) => {
+                let flag = |(id, client)| format!("--peer={id}={}/{client}", peer_addr(id));
+                serve.flags((1..).zip(advertised).map(flag))
+            }
+        };
+        serve.flags(&self.start.args)
     }
 
     /// From now on the initial nodes are started with these arguments too.

@@ -8,7 +8,7 @@ use oarlock_processes::{Link, Proxy, Route, Signal, free_addr};
 use redis::{Commands as _, RedisResult, Value};
 
 use crate::support::commands::{execute, query, run_at};
-use crate::support::gateway::{Gateway, addrs_of};
+use crate::support::gateway::{Gateway, nodes_behind_proxies};
 use crate::support::processes::Nodes;
 
 #[virtual_time::test]
@@ -216,21 +216,14 @@ fn a_message_above_the_reply_limit_disconnects_subscribers_only_if_one_needs_it(
 /// A link that delays each read by 100 ms needs more than 4 s for a message of this size.
 const MESSAGE_BYTES: usize = 3 << 20;
 
-/// Starts a gateway that sends everything to `nodes` over the link `requests`, and receives over `replies`.
-fn gateway_behind(
-    nodes: &Nodes,
-    requests: &Arc<Link>,
-    replies: &Arc<Link>,
-) -> (Vec<Proxy>, Gateway) {
-    let proxy_to = |node: String| {
-        let requests = Arc::clone(requests);
-        let replies = Arc::clone(replies);
-        let route = move |_: &_| Route::over_links(Arc::clone(&requests), Arc::clone(&replies));
-        Proxy::start(free_addr(), node.parse().unwrap(), route).unwrap()
-    };
-    let proxies: Vec<_> = addrs_of(nodes).into_iter().map(proxy_to).collect();
-    let addrs: Vec<_> = proxies.iter().map(|proxy| proxy.addr().to_string()).collect();
-    (proxies, Gateway::start(&addrs, ""))
+/// Starts a cluster, and a gateway that sends everything over the link `requests` and receives over `replies`.
+fn cluster_with_links(requests: &Arc<Link>, replies: &Arc<Link>) -> (Nodes, Vec<Proxy>, Gateway) {
+    let requests = Arc::clone(requests);
+    let replies = Arc::clone(replies);
+    let route = move |_: &_| Route::over_links(Arc::clone(&requests), Arc::clone(&replies));
+    let (nodes, proxies) = nodes_behind_proxies(route);
+    let gateway = Gateway::behind(&proxies, "");
+    (nodes, proxies, gateway)
 }
 
 /// The call is held up for longer than its timeout. The gateway does not give up on the node, because it keeps receiving
@@ -238,12 +231,11 @@ fn gateway_behind(
 #[virtual_time::test]
 fn a_cluster_wide_command_that_is_lost_during_a_long_transfer_is_retried() {
     for does_hang in [false, true] {
-        let nodes = Nodes::start();
-        let leader = nodes.leader();
-        execute(&mut nodes.redis(1), "SETRANGE long 1000000 x");
         let requests = Arc::<Link>::default();
         let replies = Arc::<Link>::default();
-        let (_proxies, gateway) = gateway_behind(&nodes, &requests, &replies);
+        let (nodes, _proxies, gateway) = cluster_with_links(&requests, &replies);
+        let leader = nodes.leader();
+        execute(&mut nodes.redis(1), "SETRANGE long 1000000 x");
         let mut reading = gateway.redis();
         let mut asking = gateway.redis();
         // The leader becomes the coordinator once it has served the gateway for a while.
@@ -267,9 +259,8 @@ fn a_cluster_wide_command_that_is_lost_during_a_long_transfer_is_retried() {
 
 #[virtual_time::test]
 fn a_long_message_arrives_while_clients_keep_blocking_on_new_keys() {
-    let nodes = Nodes::start();
     let replies = Arc::<Link>::default();
-    let (_proxies, gateway) = gateway_behind(&nodes, &Arc::default(), &replies);
+    let (nodes, _proxies, gateway) = cluster_with_links(&Arc::default(), &replies);
     let mut subscriber = gateway.redis();
     let mut workers = [(); 16].map(|()| gateway.redis());
     execute(&mut subscriber, "SUBSCRIBE news");
@@ -290,9 +281,8 @@ fn a_long_message_arrives_while_clients_keep_blocking_on_new_keys() {
 
 #[virtual_time::test]
 fn a_long_message_is_transferred_once_and_no_event_is_lost_when_the_filter_grows() {
-    let nodes = Nodes::start();
     let replies = Arc::<Link>::default();
-    let (_proxies, gateway) = gateway_behind(&nodes, &Arc::default(), &replies);
+    let (nodes, _proxies, gateway) = cluster_with_links(&Arc::default(), &replies);
     let mut publisher = nodes.redis(1);
     let [mut subscriber, mut worker] = [(); 2].map(|()| gateway.redis());
     execute(&mut subscriber, "SUBSCRIBE news");
@@ -330,9 +320,8 @@ fn a_long_message_is_transferred_once_and_no_event_is_lost_when_the_filter_grows
 
 #[virtual_time::test]
 fn a_short_command_does_not_wait_behind_a_long_message() {
-    let nodes = Nodes::start();
     let replies = Arc::<Link>::default();
-    let (_proxies, gateway) = gateway_behind(&nodes, &Arc::default(), &replies);
+    let (nodes, _proxies, gateway) = cluster_with_links(&Arc::default(), &replies);
     let [mut subscriber, mut client] = [(); 2].map(|()| gateway.redis());
     execute(&mut subscriber, "SUBSCRIBE news");
 

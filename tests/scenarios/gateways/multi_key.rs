@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, sleep};
 use std::time::Duration;
 
-use oarlock_processes::{Proxy, Route, free_addr};
+use oarlock_processes::Route;
 use redis::{Commands as _, Value};
 
 use crate::support::commands::{execute, query, run_at};
-use crate::support::gateway::{Gateway, addrs_of};
+use crate::support::gateway::{Gateway, nodes_behind_proxies};
 use crate::support::processes::{Nodes, run};
 
 /// Three nodes with this many groups, and a gateway.
@@ -231,26 +231,23 @@ fn a_delete_with_more_parts_than_one_batch_executes_counts_each_key_once() {
 
 #[virtual_time::test]
 fn an_mget_of_100_keys_sends_one_request_to_each_of_four_groups() {
-    let (nodes, _) = cluster_of(4);
-    // What the gateway has sent on each of its connections.
+    // What has been sent to the nodes on each connection.
     let streams = Arc::new(Mutex::new(Vec::<String>::new()));
-    let proxy_to = |node: String| {
-        let streams = Arc::clone(&streams);
-        let route = move |_: &_| {
-            let mut all = streams.lock().unwrap();
-            let nth = all.len();
-            all.push(String::new());
-            let streams = Arc::clone(&streams);
-            Ok(Route::with_request_filter(move |bytes, _| {
-                streams.lock().unwrap()[nth].push_str(&String::from_utf8_lossy(bytes));
-                true
-            }))
-        };
-        Proxy::start(free_addr(), node.parse().unwrap(), route).unwrap()
-    };
-    let proxies: Vec<_> = addrs_of(&nodes).into_iter().map(proxy_to).collect();
-    let addrs: Vec<_> = proxies.iter().map(|proxy| proxy.addr().to_string()).collect();
-    let gateway = Gateway::start(&addrs, "--wait 30s");
+    let recorded = Arc::clone(&streams);
+    let (nodes, proxies) = nodes_behind_proxies(move |_: &_| {
+        let mut all = recorded.lock().unwrap();
+        let nth = all.len();
+        all.push(String::new());
+        let recorded = Arc::clone(&recorded);
+        Ok(Route::with_request_filter(move |bytes, _| {
+            recorded.lock().unwrap()[nth].push_str(&String::from_utf8_lossy(bytes));
+            true
+        }))
+    });
+    for _ in 1..4 {
+        run_at(&nodes, 1, "group add");
+    }
+    let gateway = Gateway::behind(&proxies, "--wait 30s");
     let mut redis = gateway.redis();
     execute(&mut redis, "DBSIZE");
     // A request is repeated if a group changes its leader, as a new group may.
