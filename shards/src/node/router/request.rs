@@ -10,7 +10,7 @@ use oarlock_kvserver::sharding::{Callers, Scope, scope_of};
 use oarlock_kvserver::{Answer, Batch, ExecuteError, Op, OpError};
 
 use super::origin::{OnResult, Origin, Progress};
-use super::replies::merge;
+use super::replies::BroadcastAnswers;
 use super::scripts::Hash;
 use crate::config::{FIRST, GroupId};
 use crate::node::group_clients::UNKNOWN_RESULT;
@@ -54,11 +54,9 @@ pub(super) struct PendingRequest {
     admitted_at: Option<Instant>,
     /// Set for the request of a clerk.
     id: Option<RequestId>,
-    /// The answers that the groups have given so far to an operation that was sent to all of them (a *broadcast*). Each
-    /// answer comes with the slots that its group owned.
-    broadcast_answers: Vec<(SlotSet, Answer)>,
-    /// The groups whose clients have returned that broadcast as late.
-    returned_by: BTreeSet<GroupId>,
+    /// The answers that the groups have given so far to an operation that was sent to all of them (a *broadcast*).
+    /// Between two rounds this is empty, unless a flush has been executed by only some of the groups.
+    broadcast_answers: BroadcastAnswers,
     /// The error after which no further round begins.
     error: Option<ExecuteError>,
     misses: Misses,
@@ -171,8 +169,7 @@ impl PendingRequest {
             callers,
             admitted_at,
             id,
-            broadcast_answers: Vec::new(),
-            returned_by: BTreeSet::new(),
+            broadcast_answers: BroadcastAnswers::default(),
             error: None,
             misses: Misses::default(),
             sought: BTreeSet::new(),
@@ -184,7 +181,7 @@ impl PendingRequest {
     /// Returns `None`, which disables that check, if the round completes a broadcast that other groups have already
     /// executed.
     pub(super) fn admitted_at(&self) -> Option<Instant> {
-        self.admitted_at.filter(|_| self.returned_by.is_empty())
+        self.admitted_at.filter(|_| self.broadcast_answers.is_empty())
     }
 
     pub(super) fn first_unanswered(&self) -> Option<usize> {
@@ -228,14 +225,17 @@ impl PendingRequest {
             .collect()
     }
 
-    /// The calls that send the operation at `position` to every group that it concerns.
+    /// The calls that send the operation at `position` to every group that it concerns, and that has not executed it.
     fn broadcast_calls(&self, position: usize, view: &View) -> Vec<GroupCall> {
         let call_to = |group| {
             let command = ShardCommand::Broadcast(self.ops[position].op.clone());
-            self.call(group, command, vec![position])
+            let mut call = self.call(group, command, vec![position]);
+            if let Some(batch) = &mut call.batch {
+                batch.takes_turn |= self.broadcast_answers.is_slow_command_at(group);
+            }
+            call
         };
         let groups = match &self.ops[position] {
-            _ if !self.returned_by.is_empty() => self.returned_by.iter().copied().collect(),
             PendingOp { scope: Scope::Settings, op, .. } if op.is_read() => {
                 // After each round without an answer, switch between the preferred source of the settings and group 1.
                 vec![[view.source_of_settings(), FIRST][self.misses.count % 2]]
@@ -243,7 +243,8 @@ impl PendingRequest {
             PendingOp { scope: Scope::Settings, .. } => vec![FIRST],
             _ => view.open_groups(),
         };
-        groups.into_iter().map(call_to).collect()
+        let remaining = groups.into_iter().filter(|it| !self.broadcast_answers.is_executed_by(*it));
+        remaining.map(call_to).collect()
     }
 
     fn call(&self, group: GroupId, command: ShardCommand, positions: Vec<usize>) -> GroupCall {
@@ -270,7 +271,6 @@ impl PendingRequest {
         positions: &[usize],
         result: Result<ShardOutput, ExecuteError>,
     ) {
-        self.returned_by.remove(&group);
         let are_probes = self.misses.is_probing;
         match result {
             Ok(ShardOutput::Answers(answers)) if answers.is_empty() => {
@@ -295,10 +295,10 @@ impl PendingRequest {
                     && group != FIRST
                     && owned == SlotSet::default() => {}
             Ok(ShardOutput::Broadcast { owned, answer }) => {
+                self.broadcast_answers.record(group, owned, answer);
                 let pending = &mut self.ops[positions[0]];
                 pending.progress.may_have_written |=
-                    pending.must_not_repeat() && !answer.is_postponed();
-                self.broadcast_answers.push((owned, answer));
+                    pending.must_not_repeat() && self.broadcast_answers.is_executed_by(group);
             }
             Ok(_) => self.fail(positions, UNKNOWN_RESULT),
             // This node has no client of the group yet, or none any more. The next round tries again.
@@ -315,7 +315,8 @@ impl PendingRequest {
             let reason = "the request has waited too long at this node".to_owned();
             self.fail(positions, ExecuteError::NoLeader { reason });
         } else if self.ops[positions[0]].slot().is_none() {
-            self.returned_by.insert(group);
+            let deferred = Answer::Error(OpError::Deferred);
+            self.broadcast_answers.record(group, SlotSet::default(), deferred);
         } else if self.misses.count > 0 {
             self.misses.has_become_late = true;
         } else {
@@ -340,19 +341,9 @@ impl PendingRequest {
         if self.error.is_some() {
             return None;
         }
-        if !self.returned_by.is_empty() {
-            let broadcast = &mut self.ops[positions.start].progress;
-            if broadcast.may_have_written {
-                return Some(Instant::now());
-            }
-            broadcast.answer = Some(Answer::Error(OpError::Deferred));
-            self.returned_by.clear();
-            self.broadcast_answers.clear();
-        }
         if !self.broadcast_answers.is_empty() {
-            let broadcast = &mut self.ops[positions.start];
-            broadcast.progress.answer =
-                merge(&broadcast.op, broadcast.scope, std::mem::take(&mut self.broadcast_answers));
+            let PendingOp { op, scope, progress } = &mut self.ops[positions.start];
+            progress.answer = self.broadcast_answers.end_round(op, *scope);
         }
         self.postpone_later_operations();
         if are_answered(&self.ops) {

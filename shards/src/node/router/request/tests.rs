@@ -80,7 +80,7 @@ impl Routing {
         let made: Vec<_> = calls.iter().map(|call| (call.group, &call.positions[..])).collect();
         assert_eq!(made, expected.iter().map(|call| (call.0, call.1)).collect::<Vec<_>>());
 
-        let mut end = first;
+        let mut end = first + 1;
         for (group, positions, result) in expected {
             end = end.max(positions[positions.len() - 1] + 1);
             self.request.record(group, positions, result);
@@ -329,4 +329,104 @@ fn a_late_flush_goes_back_only_if_no_group_has_executed_it() {
     assert_eq!(routing.request.admitted_at(), None);
     assert!(!routing.round([(SECOND, &[0], Ok(count_in(100..crate::slots::SLOTS, 0)))]));
     assert!(!routing.finish().unwrap()[0].is_postponed());
+}
+
+const THIRD: GroupId = GroupId(3);
+
+/// A client's `FLUSHDB` in a cluster of three groups. The view knows of no slot migration.
+fn flush_of_three_groups() -> Routing {
+    let words = vec!["FLUSHDB".into()];
+    let flush = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+    let mut routing = front_end_routing(vec![flush]);
+    let placement = &mut Arc::make_mut(&mut routing.view.controller).placement;
+    placement.settled = placement.settled.changed(&Change::join(THIRD, ["all nodes"])).unwrap();
+    routing
+}
+
+fn flushed(slots: Range<u16>) -> Result<ShardOutput, ExecuteError> {
+    broadcast_result(slots, Answer::Reply("+OK\r\n".into()))
+}
+
+/// The result of a group that takes part in a slot migration.
+fn migrating() -> Result<ShardOutput, ExecuteError> {
+    broadcast_result(0..0, NOT_ROUTED)
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "`Routing::round` takes results")]
+fn broadcast_result(slots: Range<u16>, answer: Answer) -> Result<ShardOutput, ExecuteError> {
+    let mut owned = SlotSet::default();
+    owned.set(&slots, true);
+    Ok(ShardOutput::Broadcast { owned, answer })
+}
+
+#[test]
+fn a_flush_that_races_with_a_migration_is_sent_again_only_to_the_groups_that_refused_it() {
+    // In the second case, a migration has also taken slots from group 1 after its flush.
+    for second_from in [100, 50] {
+        let mut routing = flush_of_three_groups();
+        assert!(routing.round([
+            (FIRST, &[0], flushed(0..100)),
+            (SECOND, &[0], migrating()),
+            (THIRD, &[0], migrating()),
+        ]));
+        assert_eq!(routing.request.admitted_at(), None);
+        assert!(routing.round([(SECOND, &[0], migrating()), (THIRD, &[0], flushed(200..SLOTS))]));
+        assert!(!routing.round([(SECOND, &[0], flushed(second_from..200))]));
+        assert_eq!(routing.finish(), Ok(vec![Answer::Reply("+OK\r\n".into())]));
+    }
+}
+
+#[test]
+fn a_flush_has_an_unknown_result_if_slots_have_migrated_to_a_group_that_was_already_flushed() {
+    let mut routing = flush_of_three_groups();
+    assert!(routing.round([
+        (FIRST, &[0], flushed(0..100)),
+        (SECOND, &[0], migrating()),
+        (THIRD, &[0], flushed(200..SLOTS)),
+    ]));
+    assert!(routing.round([(SECOND, &[0], flushed(150..200))]));
+
+    *routing.request.misses.since.as_mut().expect("the round has missed") -= 2 * SLOT_TIMEOUT;
+    assert!(!routing.round([]));
+    assert_eq!(routing.finish(), Err(UNKNOWN_RESULT));
+}
+
+#[test]
+fn a_flush_that_every_group_has_refused_is_reported_as_not_executed() {
+    let mut routing = flush_of_three_groups();
+    let refusals = || [FIRST, SECOND, THIRD].map(|group| (group, &[0][..], migrating()));
+    assert!(routing.round(refusals()));
+    assert!(routing.request.admitted_at().is_some());
+
+    *routing.request.misses.since.as_mut().expect("the round has missed") -= 2 * SLOT_TIMEOUT;
+    assert!(!routing.round(refusals()));
+    assert!(!routing.finish().unwrap_err().may_have_taken_effect());
+}
+
+#[test]
+fn a_flush_that_is_a_slow_command_in_one_group_is_completed_only_there() {
+    let slow = |slots| broadcast_result(slots, Answer::Error(OpError::NeedsTurn));
+
+    let mut routing = flush_of_three_groups();
+    assert!(routing.round([
+        (FIRST, &[0], flushed(0..100)),
+        (SECOND, &[0], slow(100..200)),
+        (THIRD, &[0], Ok(answers(&[]))),
+    ]));
+    let calls = routing.request.next_calls(0, &routing.view);
+    let are_slow: Vec<_> = calls.iter().map(|it| it.batch.as_ref().unwrap().takes_turn).collect();
+    assert_eq!(are_slow, [true, false]);
+    assert!(
+        !routing.round([(SECOND, &[0], flushed(100..200)), (THIRD, &[0], flushed(200..SLOTS))])
+    );
+    assert_eq!(routing.finish(), Ok(vec![Answer::Reply("+OK\r\n".into())]));
+
+    // If no group has executed it, the front end sends it again as a slow command.
+    let mut routing = flush_of_three_groups();
+    assert!(!routing.round([
+        (FIRST, &[0], slow(0..100)),
+        (SECOND, &[0], slow(100..200)),
+        (THIRD, &[0], slow(200..SLOTS)),
+    ]));
+    assert_eq!(routing.finish(), Ok(vec![Answer::Error(OpError::NeedsTurn)]));
 }
