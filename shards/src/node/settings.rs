@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use super::group_clients::GroupClients;
 use super::local_groups::LocalGroups;
 use super::messages::{ShardCommand, ShardOutput};
+use super::view::SharedView;
 use crate::config::GroupId;
 use crate::slots::SlotSet;
 
@@ -28,6 +29,7 @@ struct HeldAnswer {
     answer: Answer,
     /// The groups that have not acknowledged the settings.
     missing: Mutex<BTreeSet<GroupId>>,
+    view: Arc<SharedView>,
     /// The first error with which one of those groups definitely rejected the call.
     refusal: Mutex<Option<ExecuteError>>,
     done: Mutex<Option<OnOutput>>,
@@ -35,7 +37,11 @@ struct HeldAnswer {
 
 impl Drop for HeldAnswer {
     fn drop(&mut self) {
-        let missing: Vec<_> = self.missing.get_mut().iter().map(ToString::to_string).collect();
+        // A group that has been removed since the change was made serves no client, and needs no settings.
+        let view = self.view.get();
+        let remaining = self.missing.get_mut().iter().filter(|it| !view.controller.has_left(**it));
+        let missing: Vec<_> = remaining.map(ToString::to_string).collect();
+
         let answer = if missing.is_empty() || NodeMistake::DropsErrorsOfSettings.is_made() {
             self.answer.clone()
         } else {
@@ -85,7 +91,8 @@ impl GroupClients {
     ) {
         let missing = Mutex::new(groups.iter().copied().collect());
         let done: Mutex<Option<OnOutput>> = Mutex::new(Some(Box::new(done)));
-        let held = Arc::new(HeldAnswer { answer, missing, refusal: Mutex::default(), done });
+        let view = Arc::clone(&self.view);
+        let held = Arc::new(HeldAnswer { answer, missing, view, refusal: Mutex::default(), done });
 
         let command = ShardCommand::AdoptSettings(settings);
         for group in groups {
@@ -117,5 +124,38 @@ impl LocalGroups {
                 drop,
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::tests::single_node::{SingleNode, WAIT_TIMEOUT};
+
+    /// A retry gets the stored result of its first attempt, which lists the groups of that time.
+    #[virtual_time::test]
+    fn a_change_need_not_reach_a_removed_group_but_must_reach_one_that_is_not_known_yet() {
+        let single = SingleNode::with_two_groups();
+        let clients = &single.groups().clients;
+        clients.view.update(|view| Arc::make_mut(&mut view.controller).last_group = 3);
+
+        let reply_for = |groups: [u64; 2]| {
+            let output = ShardOutput::ConfiguredFor {
+                groups: groups.map(GroupId).into(),
+                answer: Answer::Reply("+OK\r\n".into()),
+                settings: Settings::default(),
+            };
+            let (sender, result) = crossbeam_channel::bounded(1);
+            clients.finish_change_of_settings(output, move |output| sender.send(output).unwrap());
+            match result.recv_timeout(WAIT_TIMEOUT).unwrap() {
+                ShardOutput::Broadcast { answer: Answer::Reply(reply), .. } => {
+                    String::from_utf8(reply.to_vec()).unwrap()
+                }
+                other => panic!("{other:?}"),
+            }
+        };
+        assert_eq!(reply_for([2, 3]), "+OK\r\n");
+        let error = reply_for([3, 4]);
+        assert!(error.contains("may not hold yet in group 4;"), "{error}");
     }
 }
