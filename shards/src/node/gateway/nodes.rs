@@ -2,8 +2,9 @@
 //! gateway.
 //!
 //! The gateway sends a heartbeat to each seed address (`--join`) to find out which node is there, and learns the other
-//! members from the replies. It then keeps a connection to every node. It prefers a node's seed address to the address
-//! that the node advertises.
+//! members from the replies. It then keeps a connection to every node. When it connects, it tries a node's seed address
+//! before the address that the node advertises. It keeps a connection that works, even if it learns the node's seed
+//! address only afterwards.
 //!
 //! If the transport finds a node [silent](TcpEnd::check_silence), the gateway closes its connection. That fails all
 //! outstanding calls to the node, so their callers retry elsewhere. If the node was only paused, it finds the

@@ -55,9 +55,10 @@
 //! If the client has no other address, a read of the ACL (`Users`) that finds no leader is repeated at once while the
 //! client is connected. The command is not blocked yet, so neither its time-out nor `CLIENT UNBLOCK` applies.
 //!
-//! After an orderly close, the connection is closed, which drops the commands behind the blocking one. A command that
-//! has not slept yet still makes its first attempt, and pops if that finds data, even if a `CLIENT PAUSE` has begun
-//! since its checks. An element that it pops under a lease returns to its key if the reply is not delivered.
+//! After an orderly close, a blocking command that has slept, or would have to sleep, closes the connection. That drops
+//! the commands behind it. A command that has not slept yet still makes its first attempt, and pops if that finds data,
+//! even if a `CLIENT PAUSE` has begun since its checks. The commands behind it then continue under the lateness rule.
+//! An element that it pops under a lease returns to its key if the reply is not delivered.
 //!
 //! ## Waits of earlier commands
 //!
@@ -190,7 +191,7 @@ impl Reason {
     /// executing the command.
     ///
     /// Two more waits can end that way, under their own conditions. For [`Data`](Self::Data),
-    /// `Blocked` first makes any attempt that it is required to make. [`CatchUp`](Self::CatchUp)
+    /// `Blocked` closes the connection without another attempt. [`CatchUp`](Self::CatchUp)
     /// closes the connection only when an attempt fails or times out.
     pub(super) fn ends_with_client(self) -> bool {
         matches!(self, Self::MasterSwitch | Self::ClientPause | Self::BackgroundReply)
