@@ -19,7 +19,8 @@
 //!
 //! Once a group has executed a flush, the router never postpones that flush, because resending it would flush that
 //! group twice. It repeats the call only at the other groups, whether their calls were late, needed the slow-command
-//! slot, or were refused during a slot migration.
+//! slot, or were refused during a slot migration. A group is flushed again only if the flush cannot be completed
+//! otherwise, because slots have migrated to a group that had already executed it.
 //!
 //! All keys of a command or a transaction must be in one slot, not merely in one group. Otherwise a command that works
 //! today could fail after the next slot migration. Nodes forward requests and never reply `MOVED`, because they cannot
@@ -33,8 +34,7 @@
 //!   The old and the new owner are asked in turn, and the request fails with `CLUSTERDOWN` after 3 s. That timeout
 //!   restarts after a single round that took more than 3 s, as happens behind a long-running command.
 //! - If it is a flush, until the groups have flushed all slots, with the same timeout. A flush is refused at once if
-//!   this process knows of a migration. If a migration begins unnoticed, and moves slots to a group that has already
-//!   executed the flush, those slots are not flushed, and the result is `UNKNOWNRESULT`.
+//!   this process knows of a migration.
 //! - For the script of an `EVALSHA` in its request, if the group is not known to have it. The wait ends when the group
 //!   confirms the script, when the script has been copied from another group, when every other group with a leader has
 //!   been asked, or when the query to its own group fails.

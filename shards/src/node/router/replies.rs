@@ -9,51 +9,71 @@ use crate::config::GroupId;
 use crate::remote::new_identity;
 use crate::slots::{SLOTS, SlotSet};
 
-/// The latest answer of each group to one broadcast, with the slots that the group owned at that time.
+/// The answers of the groups to one broadcast.
 #[derive(Default)]
-pub(super) struct BroadcastAnswers(BTreeMap<GroupId, (SlotSet, Answer)>);
+pub(super) struct BroadcastAnswers {
+    /// The latest answer of each group, with the slots that the group owned at that time.
+    latest: BTreeMap<GroupId, (SlotSet, Answer)>,
+    /// If the broadcast is a flush, the slots that its earlier rounds have flushed.
+    flushed: SlotSet,
+}
 
 impl BroadcastAnswers {
     pub(super) fn record(&mut self, group: GroupId, owned: SlotSet, answer: Answer) {
-        self.0.insert(group, (owned, answer));
+        self.latest.insert(group, (owned, answer));
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.latest.is_empty()
     }
 
     pub(super) fn is_executed_by(&self, group: GroupId) -> bool {
-        self.0.get(&group).is_some_and(|(_, answer)| is_executed(answer))
+        self.latest.get(&group).is_some_and(|(_, answer)| is_executed(answer))
     }
 
     /// Whether `group` has postponed the broadcast until it gets the slow-command slot.
     pub(super) fn is_slow_command_at(&self, group: GroupId) -> bool {
-        self.0.get(&group).is_some_and(|(_, answer)| *answer == Answer::Error(OpError::NeedsTurn))
+        let needs_slot = Answer::Error(OpError::NeedsTurn);
+        self.latest.get(&group).is_some_and(|(_, answer)| *answer == needs_slot)
+    }
+
+    /// Which of `groups` the next round must call: those that have not executed the broadcast.
+    ///
+    /// If all have executed a flush that is still incomplete, slots have migrated to a group after it was flushed. A
+    /// group can only flush all of its slots, and this process may not know the new owner yet, so all are called again.
+    pub(super) fn groups_to_call(&self, mut groups: Vec<GroupId>) -> Vec<GroupId> {
+        if !groups.iter().all(|group| self.is_executed_by(*group)) {
+            groups.retain(|group| !self.is_executed_by(*group));
+        }
+        groups
     }
 
     /// Returns the merged answer to `op`, or `None` if another round is needed.
     ///
     /// Most broadcasts are safe to repeat, so their answers are discarded, and the next round asks all groups again. A
-    /// flush is not: a second execution would delete the writes that were acknowledged after the first. So once a group
-    /// has executed a flush, the answers are kept until the other groups have flushed the remaining slots.
+    /// flush is not: a second execution deletes the writes that were acknowledged after the first. So once a flush has
+    /// reached some slots, its answers are kept until it has reached all of them.
     pub(super) fn end_round(&mut self, op: &Op, scope: Scope) -> Option<Answer> {
-        let is_flush = scope == Scope::AllKeys && !op.is_read();
-        let executed = || self.0.values().filter(|(_, answer)| is_executed(answer));
-        if !is_flush || executed().next().is_none() {
-            return merge(op, scope, std::mem::take(&mut self.0).into_values().collect());
+        if scope == Scope::AllKeys && !op.is_read() {
+            let executed = self.latest.values().filter(|(_, answer)| is_executed(answer));
+            for slots in executed.flat_map(|(owned, _)| owned.ranges()) {
+                self.flushed.set(&slots, true);
+            }
         }
 
-        // A slot that has migrated between two rounds may have been flushed by both of its owners.
-        let mut flushed = SlotSet::default();
-        for slots in executed().flat_map(|(owned, _)| owned.ranges()) {
-            flushed.set(&slots, true);
+        if self.flushed == SlotSet::default() {
+            merge(op, scope, self.take_answers())
+        } else if (0..SLOTS).all(|slot| self.flushed.contains(slot)) {
+            let mut answers = self.take_answers();
+            answers.retain(|(_, answer)| is_executed(answer));
+            combine(op, answers)
+        } else {
+            None
         }
-        if !(0..SLOTS).all(|slot| flushed.contains(slot)) {
-            return None;
-        }
-        let mut answers: Vec<_> = std::mem::take(&mut self.0).into_values().collect();
-        answers.retain(|(_, answer)| is_executed(answer));
-        combine(op, answers)
+    }
+
+    fn take_answers(&mut self) -> Vec<(SlotSet, Answer)> {
+        std::mem::take(self).latest.into_values().collect()
     }
 }
 

@@ -225,7 +225,7 @@ impl PendingRequest {
             .collect()
     }
 
-    /// The calls that send the operation at `position` to every group that it concerns, and that has not executed it.
+    /// The calls that send the operation at `position` to the groups that must still execute it.
     fn broadcast_calls(&self, position: usize, view: &View) -> Vec<GroupCall> {
         let call_to = |group| {
             let command = ShardCommand::Broadcast(self.ops[position].op.clone());
@@ -243,8 +243,7 @@ impl PendingRequest {
             PendingOp { scope: Scope::Settings, .. } => vec![FIRST],
             _ => view.open_groups(),
         };
-        let remaining = groups.into_iter().filter(|it| !self.broadcast_answers.is_executed_by(*it));
-        remaining.map(call_to).collect()
+        self.broadcast_answers.groups_to_call(groups).into_iter().map(call_to).collect()
     }
 
     fn call(&self, group: GroupId, command: ShardCommand, positions: Vec<usize>) -> GroupCall {

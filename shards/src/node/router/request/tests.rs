@@ -377,7 +377,7 @@ fn a_flush_that_races_with_a_migration_is_sent_again_only_to_the_groups_that_ref
 }
 
 #[test]
-fn a_flush_has_an_unknown_result_if_slots_have_migrated_to_a_group_that_was_already_flushed() {
+fn a_flush_is_repeated_if_slots_have_migrated_to_a_group_that_was_already_flushed() {
     let mut routing = flush_of_three_groups();
     assert!(routing.round([
         (FIRST, &[0], flushed(0..100)),
@@ -386,9 +386,19 @@ fn a_flush_has_an_unknown_result_if_slots_have_migrated_to_a_group_that_was_alre
     ]));
     assert!(routing.round([(SECOND, &[0], flushed(150..200))]));
 
-    *routing.request.misses.since.as_mut().expect("the round has missed") -= 2 * SLOT_TIMEOUT;
-    assert!(!routing.round([]));
-    assert_eq!(routing.finish(), Err(UNKNOWN_RESULT));
+    // The flush has begun, so it is not postponed even if no group executes it in this round.
+    let postponed = broadcast_result(0..150, Answer::Error(OpError::NeedsTurn));
+    assert!(routing.round([
+        (FIRST, &[0], postponed),
+        (SECOND, &[0], migrating()),
+        (THIRD, &[0], migrating()),
+    ]));
+    assert!(!routing.round([
+        (FIRST, &[0], flushed(0..150)),
+        (SECOND, &[0], migrating()),
+        (THIRD, &[0], migrating()),
+    ]));
+    assert_eq!(routing.finish(), Ok(vec![Answer::Reply("+OK\r\n".into())]));
 }
 
 #[test]
