@@ -29,7 +29,7 @@
 //!   would fit, and the sender's deadline clock is stopped meanwhile.
 //! - Raft accepts no commands. During a leadership transfer, that lasts until another peer leads or the transfer times
 //!   out. A leader that is in quarantine, or whose own disk is full, refuses commands until another peer leads or that
-//!   condition ends.
+//!   condition ends. The first leader of a new cluster refuses them until the bootstrap is complete.
 //! - The write would be the first timestamped entry of its group, and the leader has received no clock reading from
 //!   another node for about 2 s. During those 2 s the write waits in the queue. Group 1 is an exception: its leader
 //!   then uses its own clock instead of rejecting the write.

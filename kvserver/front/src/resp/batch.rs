@@ -8,6 +8,7 @@
 //! - *Postponed* commands, which the store has returned unexecuted and which must be sent again.
 //!   That happens, for example, if other commands have used up the request's time or reply space,
 //!   or if a write was delayed for so long that its client may have given up.
+//! - Commands that their connection has held back during a drain, or because of a pub/sub backlog.
 //! - New commands that are larger than 16 MiB, or whose Raft group has no leader.
 //!
 //! The store also postpones a command that needs the slow-command slot, which is the leader's

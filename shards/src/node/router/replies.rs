@@ -1,4 +1,7 @@
-//! Merges the answers that all groups gave to an operation on all keys, or on all scripts.
+//! Collects and merges the groups' answers to a *broadcast*, which is an operation on all keys or on all scripts.
+//!
+//! A broadcast may take several rounds. Between them, [`BroadcastAnswers`] remembers which slots a flush has already
+//! reached, so that the next round calls only the remaining groups.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +66,7 @@ impl BroadcastAnswers {
 
         if self.flushed == SlotSet::default() {
             merge(op, scope, self.take_answers())
-        } else if (0..SLOTS).all(|slot| self.flushed.contains(slot)) {
+        } else if self.flushed.contains_all(&(0..SLOTS)) {
             let mut answers = self.take_answers();
             answers.retain(|(_, answer)| is_executed(answer));
             combine(op, answers)
