@@ -19,8 +19,8 @@
 //!
 //! Once a group has executed a flush, the router never postpones that flush, because resending it would flush that
 //! group twice. It repeats the call only at the other groups, whether their calls were late, needed the slow-command
-//! slot, or were refused during a slot migration. A group is flushed again only if the flush cannot be completed
-//! otherwise, because slots have migrated to a group that had already executed it.
+//! slot, or were refused during a slot migration. A group is flushed again only if it has since received slots that
+//! have not been flushed, because a group can only flush all of its slots.
 //!
 //! All keys of a command or a transaction must be in one slot, not merely in one group. Otherwise a command that works
 //! today could fail after the next slot migration. Nodes forward requests and never reply `MOVED`, because they cannot

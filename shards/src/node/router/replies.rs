@@ -40,15 +40,15 @@ impl BroadcastAnswers {
         self.latest.get(&group).is_some_and(|(_, answer)| *answer == needs_slot)
     }
 
-    /// Which of `groups` the next round must call: those that have not executed the broadcast.
-    ///
-    /// If all have executed a flush that is still incomplete, slots have migrated to a group after it was flushed. A
-    /// group can only flush all of its slots, and this process may not know the new owner yet, so all are called again.
-    pub(super) fn groups_to_call(&self, mut groups: Vec<GroupId>) -> Vec<GroupId> {
-        if !groups.iter().all(|group| self.is_executed_by(*group)) {
-            groups.retain(|group| !self.is_executed_by(*group));
-        }
-        groups
+    /// The lowest slot that the flush has not reached, if it has reached any.
+    pub(super) fn unflushed_slot(&self) -> Option<u16> {
+        let first = self.flushed.ranges().next()?;
+        Some(if first.start > 0 { 0 } else { first.end }).filter(|&slot| slot < SLOTS)
+    }
+
+    /// Notes that `group` must execute the flush again, because it now owns slots that have not been flushed.
+    pub(super) fn repeat_at(&mut self, group: GroupId) {
+        self.record(group, SlotSet::default(), Answer::Error(OpError::NotRouted));
     }
 
     /// Returns the merged answer to `op`, or `None` if another round is needed.
@@ -66,7 +66,7 @@ impl BroadcastAnswers {
 
         if self.flushed == SlotSet::default() {
             merge(op, scope, self.take_answers())
-        } else if self.flushed.contains_all(&(0..SLOTS)) {
+        } else if self.unflushed_slot().is_none() {
             let mut answers = self.take_answers();
             answers.retain(|(_, answer)| is_executed(answer));
             combine(op, answers)

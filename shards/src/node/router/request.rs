@@ -217,7 +217,7 @@ impl PendingRequest {
             .into_iter()
             .map(|(group, (positions, ops))| {
                 if self.misses.is_probing {
-                    return probe(group, positions, &ops);
+                    return probe(group, positions, ops.iter().map(|(slot, _)| *slot));
                 }
                 let command = ShardCommand::Ops { ops, request_id: self.id };
                 self.call(group, command, positions)
@@ -226,6 +226,10 @@ impl PendingRequest {
     }
 
     /// The calls that send the operation at `position` to the groups that must still execute it.
+    ///
+    /// A flush can be incomplete although all groups in `view` have executed it. The remaining slots have then migrated
+    /// either to a group that was already flushed, or to one that this process does not know yet. The view cannot tell
+    /// which, because it may be stale. So the calls are [probes](probe) that search for the owner of a remaining slot.
     fn broadcast_calls(&self, position: usize, view: &View) -> Vec<GroupCall> {
         let call_to = |group| {
             let command = ShardCommand::Broadcast(self.ops[position].op.clone());
@@ -243,7 +247,14 @@ impl PendingRequest {
             PendingOp { scope: Scope::Settings, .. } => vec![FIRST],
             _ => view.open_groups(),
         };
-        self.broadcast_answers.groups_to_call(groups).into_iter().map(call_to).collect()
+
+        let is_executed_by = |group: &GroupId| self.broadcast_answers.is_executed_by(*group);
+        if let Some(slot) = self.broadcast_answers.unflushed_slot()
+            && groups.iter().all(is_executed_by)
+        {
+            return groups.into_iter().map(|group| probe(group, vec![position], [slot])).collect();
+        }
+        groups.into_iter().filter(|group| !is_executed_by(group)).map(call_to).collect()
     }
 
     fn call(&self, group: GroupId, command: ShardCommand, positions: Vec<usize>) -> GroupCall {
@@ -272,6 +283,12 @@ impl PendingRequest {
     ) {
         let are_probes = self.misses.is_probing;
         match result {
+            // A group that has executed the flush receives only probes.
+            Ok(ShardOutput::Answers(answers)) if self.broadcast_answers.is_executed_by(group) => {
+                if answers.iter().any(|answer| *answer != Answer::Error(OpError::NotRouted)) {
+                    self.broadcast_answers.repeat_at(group);
+                }
+            }
             Ok(ShardOutput::Answers(answers)) if answers.is_empty() => {
                 self.take_back(group, positions);
             }
@@ -379,15 +396,15 @@ impl PendingRequest {
     }
 }
 
-/// A call that has no effect, and shows for each of `ops` whether `group` serves its slot.
+/// A call that has no effect, and shows for each of `slots` whether `group` serves it.
 ///
-/// The call contains, for each operation, a read-only command that does not exist (`SLOTPROBE`). Unlike a real read,
+/// The call contains, for each slot, a read-only command that does not exist (`SLOTPROBE`). Unlike a real read,
 /// this command has no key, so it is valid for any slot, and it needs no permission. A node would refuse any other
 /// substitute from a gateway.
-fn probe(group: GroupId, positions: Vec<usize>, ops: &[(u16, Op)]) -> GroupCall {
+fn probe(group: GroupId, positions: Vec<usize>, slots: impl IntoIterator<Item = u16>) -> GroupCall {
     let words = vec!["SLOTPROBE".into()];
     let read = Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words };
-    let ops = ops.iter().map(|(slot, _)| (*slot, read.clone())).collect();
+    let ops = slots.into_iter().map(|slot| (slot, read.clone())).collect();
     let command = ShardCommand::Ops { ops, request_id: None };
     GroupCall { group, command, positions, batch: None, callers: None }
 }

@@ -1,5 +1,6 @@
 //! The rounds of one request, with a cluster view and group replies that the test supplies.
 
+use std::mem;
 use std::sync::{Arc, mpsc};
 
 use oarlock_kvserver::resp::Protocol;
@@ -376,8 +377,38 @@ fn a_flush_that_races_with_a_migration_is_sent_again_only_to_the_groups_that_ref
     }
 }
 
+/// The slots that the next round probes for, one for each call. Panics if it would send the flush itself.
+#[track_caller]
+fn probed_slots(routing: &Routing) -> Vec<u16> {
+    let slot_of_probe = |call: GroupCall| match &call.command {
+        ShardCommand::Ops { ops, .. } if ops[0].1.is_read() => ops[0].0,
+        _ => panic!("{:?} is flushed again", call.group),
+    };
+    routing.request.next_calls(0, &routing.view).into_iter().map(slot_of_probe).collect()
+}
+
 #[test]
-fn a_flush_is_repeated_if_slots_have_migrated_to_a_group_that_was_already_flushed() {
+fn a_flush_is_not_repeated_while_the_view_lacks_a_group_that_has_taken_over_slots() {
+    let mut routing = flush_of_three_groups();
+    let current_view = mem::replace(&mut routing.view, view(false));
+    assert!(routing.round([(FIRST, &[0], flushed(0..100)), (SECOND, &[0], flushed(100..200))]));
+
+    for _ in 0..3 {
+        assert_eq!(probed_slots(&routing), [200, 200]);
+        assert!(routing.round([FIRST, SECOND].map(|it| (
+            it,
+            &[0][..],
+            Ok(answers(&[NOT_ROUTED]))
+        ))));
+    }
+
+    routing.view = current_view;
+    assert!(!routing.round([(THIRD, &[0], flushed(200..SLOTS))]));
+    assert_eq!(routing.finish(), Ok(vec![Answer::Reply("+OK\r\n".into())]));
+}
+
+#[test]
+fn a_flush_is_repeated_only_at_a_group_that_has_received_slots_since_it_was_flushed() {
     let mut routing = flush_of_three_groups();
     assert!(routing.round([
         (FIRST, &[0], flushed(0..100)),
@@ -386,18 +417,17 @@ fn a_flush_is_repeated_if_slots_have_migrated_to_a_group_that_was_already_flushe
     ]));
     assert!(routing.round([(SECOND, &[0], flushed(150..200))]));
 
+    assert_eq!(probed_slots(&routing), [100, 100, 100]);
+    assert!(routing.round([
+        (FIRST, &[0], Ok(answers(&[Answer::Reply("-ERR unknown command\r\n".into())]))),
+        (SECOND, &[0], Ok(answers(&[NOT_ROUTED]))),
+        (THIRD, &[0], Ok(answers(&[NOT_ROUTED]))),
+    ]));
+
     // The flush has begun, so it is not postponed even if no group executes it in this round.
     let postponed = broadcast_result(0..150, Answer::Error(OpError::NeedsTurn));
-    assert!(routing.round([
-        (FIRST, &[0], postponed),
-        (SECOND, &[0], migrating()),
-        (THIRD, &[0], migrating()),
-    ]));
-    assert!(!routing.round([
-        (FIRST, &[0], flushed(0..150)),
-        (SECOND, &[0], migrating()),
-        (THIRD, &[0], migrating()),
-    ]));
+    assert!(routing.round([(FIRST, &[0], postponed)]));
+    assert!(!routing.round([(FIRST, &[0], flushed(0..150))]));
     assert_eq!(routing.finish(), Ok(vec![Answer::Reply("+OK\r\n".into())]));
 }
 
