@@ -68,7 +68,7 @@ fn with_slow_link(test: impl FnOnce(&SlowLink<'_>)) {
     let inner = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let end = TcpEnd::connect(EndOptions::gateway(address, u64::MAX)).unwrap();
-    let first_bulk_call = end.call(Method::bulk(ECHO.name), vec![]);
+    let first_calls = [ECHO, Method::bulk(ECHO.name)].map(|method| end.call(method, vec![]));
     let lanes = [(); 2].map(|()| {
         let far = TcpStream::connect(inner.local_addr().unwrap()).unwrap();
         server.serve_stream(inner.accept().unwrap().0);
@@ -83,7 +83,10 @@ fn with_slow_link(test: impl FnOnce(&SlowLink<'_>)) {
             scope.spawn(|| relay(near, far, &valve));
             scope.spawn(|| relay(far, near, &valve));
         }
-        assert!(first_bulk_call.wait().is_some());
+        // The lanes connect independently, and an end never reports silence while its urgent lane is not connected.
+        for call in first_calls {
+            assert!(call.wait().is_some());
+        }
         test(&link);
     });
     drop(server);
