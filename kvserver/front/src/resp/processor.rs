@@ -657,6 +657,14 @@ impl CommandProcessor {
         self.state.is_closing = true;
     }
 
+    /// Whether every command that has been parsed is finished. The commands of an open transaction are not.
+    pub(super) fn has_finished_all_commands(&self) -> bool {
+        matches!(self.activity, Activity::Running)
+            && self.pending.is_none()
+            && !self.has_unanswered_commands()
+            && self.state.transaction.is_none()
+    }
+
     /// Whether no command is arriving or being executed, or the connection is closing.
     pub(super) fn is_idle(&self) -> bool {
         self.state.is_closing || !(self.is_in_flight() || self.parser.is_within_command())

@@ -369,6 +369,7 @@ impl Driver {
         }
 
         loop {
+            late_writes::clear_lateness_if_caught_up(socket);
             socket.write(&self.port.front, self.now)?;
             if socket.has_replies() && !socket.may_run_ahead(&self.port.front) {
                 socket.redirect_invalidations();
@@ -410,6 +411,7 @@ impl Driver {
 
                 // The processor needs input or is over. Its last replies go first.
                 Some(next) if socket.has_replies() => {
+                    late_writes::clear_lateness_if_caught_up(socket);
                     socket.write(&self.port.front, self.now)?;
                     let is_over = matches!(next, Next::Close) || socket.input.has_ended;
                     if socket.has_replies() {

@@ -230,17 +230,25 @@ impl Driver {
     }
 }
 
-/// Records that the connection is waiting for input. It stops being late if no delayed command
-/// remains: no unread input, no partial command and no open transaction.
+/// Records that the connection is waiting for input.
 pub(super) fn on_waiting_for_input(socket: &mut ClientSocket) {
     socket.lateness.waits_since = None;
-    let is_in_transaction = || socket.processor().is_some_and(|it| it.state.transaction.is_some());
+    clear_lateness_if_caught_up(socket);
+}
+
+/// Ends the connection's lateness if no delayed command remains: no unfinished command, and no unread or partial input.
+///
+/// Call this before replies are written. A client can send its next command as soon as it has a reply, and after the
+/// write that new command would be indistinguishable from input that has waited.
+pub(super) fn clear_lateness_if_caught_up(socket: &mut ClientSocket) {
     if socket.lateness.is_late
+        && socket.processor().is_none_or(CommandProcessor::has_finished_all_commands)
         && !socket.is_within_command()
-        && !is_in_transaction()
+        && socket.unparsed_bytes() == 0
         && socket.unread_in_socket() == 0
     {
         socket.lateness.is_late = false;
+        socket.lateness.waits_since = None;
         socket.lateness.drain = None;
     }
 }

@@ -168,6 +168,10 @@ impl Driver {
             Ok(clear) => clear.to_vec(),
             Err(why) => return self.turn_away(socket, "", why),
         };
+        // The socket does not know of the input in `clear` yet, and that input may have waited.
+        if clear.is_empty() {
+            late_writes::clear_lateness_if_caught_up(socket);
+        }
         socket.write(&self.port.front, self.now)?;
 
         let received = socket.tls.as_ref().map_or(0, |tls| tls.received_bytes());

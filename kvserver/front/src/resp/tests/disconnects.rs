@@ -452,8 +452,8 @@ fn idle_time_of_the_port_or_of_a_new_connection_does_not_make_the_first_write_la
 
 #[virtual_time::test]
 fn a_client_that_has_outlasted_a_long_wait_may_close_its_side_after_a_later_write() {
-    for slow_command in ["INCR other", "GET other"] {
-        let port = Port::open(RespOptions::default(), None);
+    for slow_command in ["INCR other", "GET other", "BLPOP other 5"] {
+        let port = Port::at_highest_level(1);
         port.store.state.lock().delay = Some(LATE_AFTER);
         let mut client = Client::of(&port);
         client.ask(slow_command);
@@ -463,6 +463,24 @@ fn a_client_that_has_outlasted_a_long_wait_may_close_its_side_after_a_later_writ
         client.0.get_ref().shutdown(Shutdown::Write).unwrap();
         assert_eq!(client.reply(), ":1", "after {slow_command}");
     }
+}
+
+#[virtual_time::test]
+fn a_write_that_is_sent_after_a_slow_reply_has_begun_to_arrive_is_not_late() {
+    let port = Port::open(RespOptions::default(), None);
+    let mut client = Client::of(&port);
+    client.ask("SETRANGE long 3999999 x");
+    port.store.state.lock().delay = Some(LATE_AFTER);
+
+    // The reply does not fit into the socket buffers, so the write arrives before the node has finished sending it.
+    client.send("MGET long long long");
+    client.0.fill_buf().unwrap();
+    port.store.state.lock().delay = None;
+    client.send("INCR n");
+    client.0.get_ref().shutdown(Shutdown::Write).unwrap();
+
+    assert!(client.reply().len() > 12_000_000);
+    assert_eq!(client.reply(), ":1");
 }
 
 #[virtual_time::test]

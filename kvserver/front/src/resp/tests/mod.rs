@@ -10,6 +10,7 @@ mod disconnects;
 mod handshakes;
 mod hang_ups;
 mod joined;
+mod late_handshakes;
 mod line_client;
 mod machine;
 mod memory;
