@@ -11,7 +11,8 @@ pub(in crate::resp) struct Lateness {
     /// while the connection waits for its client to send or read.
     pub(in crate::resp) waits_since: Option<Instant>,
     /// Whether commands have waited for longer than `LATE_AFTER` (2 s), and the node has not
-    /// verified since then that the client is still connected.
+    /// verified since then that the client is still connected. It is also cleared once no delayed
+    /// command remains.
     pub(in crate::resp) is_late: bool,
     /// Set if the socket's receive buffer was full while the commands were late. A disconnection
     /// could then be hidden behind the unread input, so the socket must be drained first.

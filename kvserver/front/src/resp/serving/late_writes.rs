@@ -25,7 +25,8 @@
 //! when an event loop takes the connection counts as waiting since the kernel's accept queue was last empty. The
 //! estimate can be too long: after a start that took 2 s, every queued connection with input is late, even the newest.
 //! A gateway that inherits its listening socket cannot know when the queue was last empty. So the connections that are
-//! already queued with input count as late, however short its restart was.
+//! already queued with input count as late, however short its restart was. With TLS, that input is only the start of
+//! the handshake, so the commands that follow are not late.
 //!
 //! If a socket's receive buffer is full, the client's close (its FIN) is queued behind the bytes
 //! that did not fit, so the node cannot see it. The first write of a late connection with a full
@@ -230,7 +231,7 @@ impl Driver {
     }
 }
 
-/// Records that the connection is waiting for input.
+/// Records that the connection is waiting for input, which may also end its lateness.
 pub(super) fn on_waiting_for_input(socket: &mut ClientSocket) {
     socket.lateness.waits_since = None;
     clear_lateness_if_caught_up(socket);

@@ -6,7 +6,7 @@ use std::{mem, thread};
 
 use oarlock_rpc::tcp::{Listener, TlsAcceptor, TlsError, TlsSession};
 
-use super::line_client::Client;
+use super::line_client::{Client, WAIT_TIMEOUT};
 use super::*;
 use crate::pauses::LATE_AFTER;
 use crate::resp::RespTls;
@@ -76,6 +76,7 @@ fn a_write_is_late_only_if_it_has_waited_together_with_the_handshake() {
     for (has_waited, expected) in [(false, ":1"), (true, "-TRYAGAIN")] {
         let listener = Listener::bind("127.0.0.1:0").unwrap();
         let mut stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         stream.write_all(CLIENT_HELLO).unwrap();
         let mut client = Client(BufReader::new(stream));
         if has_waited {
