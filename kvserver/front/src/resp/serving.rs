@@ -435,6 +435,7 @@ impl Driver {
     fn need_input(&mut self, token: u64, socket: &mut ClientSocket) {
         self.await_input(token, socket);
         if !matches!(socket.permit, Permit::Awaited(_)) {
+            self.begin_drain_if_caught_up(socket);
             late_writes::on_waiting_for_input(socket);
         }
     }

@@ -47,7 +47,7 @@ impl ClientSocket {
 pub(in crate::resp) struct Drain {
     /// Whether the drain continues even while client memory is scarce.
     pub(in crate::resp) ignores_scarcity: bool,
-    /// The time and the number of unparsed bytes at which the drain ends. `None` until a write
-    /// command starts it.
+    /// The time and the number of unparsed bytes at which the drain ends. `None` while the drain is
+    /// pending: until a write arrives, or the connection has executed all its input.
     pub(in crate::resp) limits: Option<(Instant, usize)>,
 }

@@ -31,7 +31,8 @@
 //! If a socket's receive buffer is full, the client's close (its FIN) is queued behind the bytes
 //! that did not fit, so the node cannot see it. The first write of a late connection with a full
 //! buffer therefore waits for a *drain*, in which the node reads ahead in order to find out whether
-//! the client has closed.
+//! the client has closed. If the buffer held no write, the drain begins once its commands have been executed, because
+//! the rest of the pipeline may still be crossing the network. Reads do not wait for that drain.
 //!
 //! # Waits
 //!
@@ -135,7 +136,7 @@ impl Driver {
         }
     }
 
-    /// Whether `request` waits for a drain. The first write begins the drain that is needed.
+    /// Whether `request` waits for a drain. Only writes do, and the first one begins the drain that is needed.
     pub(super) fn holds_for_drain(
         &mut self,
         token: u64,
@@ -163,7 +164,18 @@ impl Driver {
                 socket.lateness.drain = Some(Drain { limits, ..drain });
             }
         }
-        socket.lateness.is_draining()
+        socket.lateness.is_draining() && !request.only_reads()
+    }
+
+    /// Begins a pending drain if the connection has executed all its input. The bytes that did not fit into the socket
+    /// arrive a round trip after the node has made room, so an empty socket does not prove that no delayed write remains.
+    pub(super) fn begin_drain_if_caught_up(&self, socket: &mut ClientSocket) {
+        if let Some(drain @ Drain { limits: None, .. }) = socket.lateness.drain
+            && is_caught_up(socket)
+        {
+            let limits = Some((self.now + DRAIN_TIME, DRAINED_BYTES_MAX));
+            socket.lateness.drain = Some(Drain { limits, ..drain });
+        }
     }
 
     /// Ends the connection's drain if it is over.
@@ -178,7 +190,7 @@ impl Driver {
         {
             socket.lateness.drain = None;
             // If the node itself has stopped reading, it will never see the close.
-            if socket.input.has_ended {
+            if socket.input.has_ended && !socket.has_client_left() {
                 self.count_as_gone(socket);
             }
         }
@@ -237,19 +249,21 @@ pub(super) fn on_waiting_for_input(socket: &mut ClientSocket) {
     clear_lateness_if_caught_up(socket);
 }
 
-/// Ends the connection's lateness if no delayed command remains: no unfinished command, and no unread or partial input.
+/// Ends the connection's lateness if no delayed command remains, and none can be hidden behind a full socket.
 ///
 /// Call this before replies are written. A client can send its next command as soon as it has a reply, and after the
 /// write that new command would be indistinguishable from input that has waited.
 pub(super) fn clear_lateness_if_caught_up(socket: &mut ClientSocket) {
-    if socket.lateness.is_late
-        && socket.processor().is_none_or(CommandProcessor::has_finished_all_commands)
+    if socket.lateness.is_late && socket.lateness.drain.is_none() && is_caught_up(socket) {
+        socket.lateness.is_late = false;
+        socket.lateness.waits_since = None;
+    }
+}
+
+/// Whether the connection has no unfinished command, and no unread or partial input.
+fn is_caught_up(socket: &ClientSocket) -> bool {
+    socket.processor().is_none_or(CommandProcessor::has_finished_all_commands)
         && !socket.is_within_command()
         && socket.unparsed_bytes() == 0
         && socket.unread_in_socket() == 0
-    {
-        socket.lateness.is_late = false;
-        socket.lateness.waits_since = None;
-        socket.lateness.drain = None;
-    }
 }

@@ -318,6 +318,68 @@ fn after_a_pause_a_write_that_is_not_all_of_a_full_socket_waits_for_the_rest() {
     }
 }
 
+/// Returns a client whose reads filled its socket during a long wait, and which has just received all their replies.
+fn client_after_a_full_socket_of_late_reads(port: &Port) -> Client {
+    const READS: usize = 200;
+
+    let release = Arc::new(Barrier::new(2));
+    port.store.state.lock().release = Some(Arc::clone(&release));
+    let mut client = Client::of(port);
+    socket2::SockRef::from(client.0.get_ref()).set_send_buffer_size(1 << 20).unwrap();
+    client.send("EXISTS n");
+    port.wait_for(|state| state.release.is_none());
+    client.send(&vec![format!("EXISTS {:01000}", 0); READS].join("\r\n"));
+    thread::sleep(LATE_AFTER);
+    release.wait();
+
+    for _ in 0..=READS {
+        assert_eq!(client.reply(), ":0");
+    }
+    client
+}
+
+#[virtual_time::test]
+fn a_write_that_was_hidden_behind_a_full_socket_of_reads_needs_a_connected_client() {
+    let round_trip = Duration::from_millis(50);
+    for (arrives_after, commands, has_left, value) in [
+        (round_trip, "INCR n", true, "$-1"),
+        (round_trip, "EXISTS n;INCR n", true, "$-1"),
+        (round_trip, "INCR n", false, "1"),
+        (LATE_AFTER / 2, "INCR n", true, "1"),
+    ] {
+        let port = Port::open(RespOptions::default(), None);
+        let mut client = client_after_a_full_socket_of_late_reads(&port);
+
+        // Over a network, the rest of the pipeline arrives only after the node has made room for it.
+        for command in commands.split(';') {
+            thread::sleep(arrives_after);
+            client.send(command);
+        }
+        if has_left {
+            client.0.get_ref().shutdown(Shutdown::Write).unwrap();
+        }
+        commands.split(';').for_each(|_| drop(client.reply()));
+
+        let found = Client::of(&port).ask("GET n");
+        assert_eq!(found, value, "{commands} after {arrives_after:?}, left: {has_left}");
+    }
+}
+
+#[virtual_time::test]
+fn a_client_that_only_reads_after_a_full_socket_is_neither_delayed_nor_counted_as_dropped() {
+    let port = Port::open(RespOptions::default(), None);
+    let mut client = client_after_a_full_socket_of_late_reads(&port);
+
+    let began = Instant::now();
+    assert_eq!(client.ask("EXISTS n"), ":0");
+    assert!(began.elapsed() < Duration::from_millis(400), "{:?}", began.elapsed());
+
+    client.0.get_ref().shutdown(Shutdown::Write).unwrap();
+    assert_eq!(client.reply(), "");
+    let info = Client::of(&port).ask("INFO stats");
+    assert!(info.contains("dropped_clients:0\r\n"), "{info}");
+}
+
 #[virtual_time::test]
 fn killed_client_that_keeps_sending_is_disconnected() {
     let port = Port::open(RespOptions::default(), None);
