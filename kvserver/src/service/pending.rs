@@ -37,8 +37,9 @@
 //!   while it throttles this gateway although the leader is available.
 //! - A long request or reply is being transferred or decoded. A transfer does not count if the leader reports that it
 //!   cannot serve, because the bytes may belong to another group on the same connection.
-//! - This process is paused, as in a suspended virtual machine. Such a pause counts as at most a quarter of the
-//!   time-out.
+//!
+//! A pause of this process, as in a suspended virtual machine, does not stop the clock, but counts as at most a quarter
+//! of the time-out.
 //!
 //! Each "working" report stops the clock for half the time-out. There is also a limit in real time: a request is
 //! abandoned after its time-out plus [`Completion::PATIENCE`] (10 minutes), even if the clock is stopped.
@@ -52,7 +53,7 @@
 //!
 //! If the cancellation shows that an earlier attempt was executed, the sender fetches the result with one more attempt,
 //! which executes nothing. Otherwise the write returns to the front end. The front end sends it again, with a new
-//! deadline, only if its client is still connected.
+//! deadline, unless its client has left and its connection has made no progress for 2 s.
 //!
 //! Even a write that was never sent needs a cancellation. If it returned directly, it would keep getting new deadlines,
 //! and its client would never get an error during an outage. The cancellation is skipped only if the deadline clock is

@@ -28,8 +28,9 @@
 //!   memory for unsent replies to nodes and gateways. The leader *throttles* the sender until a reply of that size
 //!   would fit, and the sender's deadline clock is stopped meanwhile.
 //! - Raft accepts no commands. During a leadership transfer, that lasts until another peer leads or the transfer times
-//!   out. A leader that is in quarantine, or whose own disk is full, refuses commands until another peer leads or that
-//!   condition ends. The first leader of a new cluster refuses them until the bootstrap is complete.
+//!   out. A leader that is in quarantine, or whose own disk is full while a majority has space, refuses commands until
+//!   another peer leads or that condition ends. The first leader of a new cluster refuses them until the bootstrap is
+//!   complete.
 //! - The write would be the first timestamped entry of its group, and the leader has received no clock reading from
 //!   another node for about 2 s. During those 2 s the write waits in the queue. Group 1 is an exception: its leader
 //!   then uses its own clock instead of rejecting the write.
@@ -81,7 +82,8 @@
 //! command, and then runs concurrently with it.
 //!
 //! A request keeps its place in the line for the slot across retries. It is refused as `Busy` if 200 requests are
-//! already waiting, or if it would wait too long behind runaway scripts, which run until a limit aborts them.
+//! already waiting, or if it would wait for more than 1 to 1.5 s behind runaway scripts, which run until a limit aborts
+//! them.
 
 mod line;
 pub(crate) mod slots;
@@ -117,12 +119,13 @@ enum Wait {
     FeatureLevel,
     /// A new leader has not yet applied all entries of earlier leaders, and the request depends on them. Those entries
     /// may raise the feature level, or may contain a slow command. Ends when a read barrier (an empty linearizable
-    /// read) confirms that they are applied. This is unrelated to the front end's `CatchUp`, in which a subscriber waits
-    /// for the change feed.
+    /// read) confirms that they are applied. This is unrelated to the front end's `CatchUp`, in which a subscriber
+    /// waits for the change feed.
     CatchUp,
     /// A slow command of this group is running. If the write were appended now, its timestamp would be stale by the
     /// time it executes, and a lock that it takes could already be expired. Ends when the slow command is answered.
-    /// Below feature level 3 ([`Maintenance::LEVEL`]), the write is appended at once, and waits for the applier instead.
+    /// Below feature level 3 ([`Maintenance::LEVEL`]), the write is appended at once, and waits for the applier
+    /// instead.
     SlowCommand,
     /// The request is itself a slow command, and another request holds the slow-command slot. Ends when the slot is
     /// released. The request then either gets the slot, keeps waiting, or is [rejected](line) because it would wait too

@@ -17,9 +17,9 @@
 //! *turn* (`Sharing::Turn`, `Batch::takes_turn`).
 //!
 //! Within a queue, each destination has a *lane*, and only commands in the same lane may share a
-//! request. There is a lane for each Raft group, and one more for pipelines that need several
-//! groups. Each group has a second lane for calls of scripts that it is not known to have, because
-//! the search for a script may have to wait for a busy group.
+//! request. There is a lane for each Raft group, and one more for pipelines that need several groups. With several
+//! groups, slow commands use that lane too, but never share a request. Each group has a second lane for calls of
+//! scripts that it is not known to have, because the search for a script may have to wait for a busy group.
 //!
 //! # Waits
 //!
@@ -44,10 +44,11 @@
 //! that is larger than 16 MiB never passes a slow group in this way.
 //!
 //! While more than 64 MiB are queued, a new command gets `TRYAGAIN` instead of waiting. A command
-//! stays in its batch if its client disconnects. The time in the queue counts towards the 2 s after
+//! stays in its batch if its client disconnects, even by a reset. The time in the queue counts towards the 2 s after
 //! which a write is *late*: the store's sender then returns the write unsent, so that the front end
-//! can check that its client is still connected. A request's 2 s start when its oldest command was
-//! queued. The time in the queue does not count towards the request's deadline.
+//! can check that its client is still connected. A request's 2 s start when its oldest command was queued, so a younger
+//! command can return early, and is then resent even if its client has closed. The time in the queue does not count
+//! towards the request's deadline.
 //!
 //! # Failures
 //!
@@ -103,7 +104,8 @@ const RESERVED_COMMANDS_MAX: usize = 64;
 /// callers' identities, and the leader's timestamp.
 const NOTES_MAX: usize = 3;
 
-/// With this many requests of one kind in flight, a lane that has one of them sends no more, however long commands wait.
+/// With this many requests of one kind in flight, a lane that has one of them sends no more, however long commands
+/// wait.
 const IN_FLIGHT_MAX: usize = 256;
 
 /// A request that has been in flight for this long is assumed to be waiting for a slow group.

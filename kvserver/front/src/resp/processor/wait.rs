@@ -11,7 +11,8 @@
 //! node. So `MasterSwitch`, `Naming`, `ClusterQuery` and `ClientPause` occur only at a node. After
 //! each wait, the command is checked again from the start.
 //!
-//! A reset of the connection drops the command in every wait. The last column is about an *orderly close* (a FIN).
+//! A reset of the connection drops a command that has not been sent, and otherwise loses only its reply. The last
+//! column is about an *orderly close* (a FIN).
 //!
 //! | reason | the write waits until | after an orderly close |
 //! |---|---|---|
@@ -19,7 +20,7 @@
 //! | `Announcement` | all nodes know the client's earlier subscription change, or 1 MiB of messages is held; 1 s at most | it continues |
 //! | `MasterSwitch`, only at the outgoing master, and only for a library that resends unanswered writes after a switch (go-redis) | 400 ms have passed since the switch began. The write then proceeds normally, without an error | it is dropped |
 //! | `BlockedClients` | the clients that are blocked on a key which this client has just filled have tried to pop; 0.5 s at most | it continues |
-//! | `Users`, if this process's ACL may be stale or would deny the command | the ACL has been read from the leader, or that request fails | it continues |
+//! | `Users`, if this process's ACL may be stale or would deny the command, or a gateway knows too low a feature level for it | the ACL has been read from the leader, or that request fails | it continues |
 //! | `ClientPause` | the pause expires, or `CLIENT UNPAUSE` | it is dropped |
 //! | `KeyEviction`, if the write may add data and key eviction is behind | key eviction has caught up, has freed nothing for 2 s, or the write fits the connection's *allowance* of 16 KiB per second. A larger write accumulates several seconds' allowance | it stops waiting, and continues |
 //! | `Data`, for a blocking command | see [below](#blocking-commands) | see below |
@@ -43,6 +44,7 @@
 //! | it sleeps | until |
 //! |---|---|
 //! | while its keys have no data | one of its keys is written, or its time-out. `XREADGROUP … CLAIM` also wakes when a pending entry has been idle for long enough to be claimed |
+//! | after one of its keys is written, until this process learns of the write | the local replica applies it, or the change feed delivers it. If no replica replies, the command checks its keys every 2 s (1.5 s at a gateway) |
 //! | while older blocked clients of this process wait for the same key | they have popped or left, a write adds enough elements for it too, or its time-out |
 //! | while its group has too many unacknowledged pops: 65,536, or about 80 MiB (about 64 MiB for a pop above 64 KiB) | some are acknowledged or expire, or its time-out |
 //! | during a `CLIENT PAUSE` at a node that began after the command passed its checks. Otherwise it waits in `ClientPause`, like any write | the pause ends. Its time-out applies only if it has made an attempt and has found no data |
@@ -64,21 +66,22 @@
 //!
 //! A write waits for an earlier read that the leader sends back for a retry. That happens if the read finds an expired
 //! key while key expiry is paused after a slow command. It also happens after an outage, if any key has an absolute
-//! expiry time, until the new leader's first timestamp is applied.
+//! expiry time, until the new leader's first timestamp is applied. A read also waits for a write to its keys that has
+//! been uncommitted for 0.9 s.
 //!
 //! The following waits also apply to other commands, and delay a write that is pipelined behind one of them. [`Reason`]
 //! says what ends each one.
 //!
 //! | reason | the earlier command | after an orderly close, the write |
 //! |---|---|---|
-//! | `Users` | gives a password (`AUTH`, `HELLO`), shows users, or is `MONITOR` or `SYNC`. These read the ACL from the leader even if the local copy seems current. A gateway skips the read for its own current or previous password, and for the clients' password | continues |
+//! | `Users` | gives a password (`AUTH`, `HELLO`), shows users, or is `MONITOR` or `SYNC`. These read the ACL from the leader even if the local copy seems current. A gateway skips the read for its own current or previous password, and for the clients' password. For a subscription, it repeats a read that finds no leader while the client is connected | continues |
 //! | `PasswordCheck`, only at a gateway | gives a password for the gateway's user, other than the gateway's current one (1 s at most) | continues |
 //! | `Fence` | is a tracked read (250 ms at most), `CLIENT TRACKING`, or a tracking client's `PING` or `INFO` (1 s at most) | continues |
 //! | `CatchUp` | is a subscription or a subscriber's `PING`, and waits for this process's change feed | is dropped if the current attempt fails or takes more than 2.5 s, and otherwise continues |
 //! | `ClusterQuery` | is about all clients, such as `CLIENT LIST` | continues |
 //! | `Naming` | is a Sentinel command | continues |
 //! | `Kills` | is `CLIENT KILL`, which also withholds earlier replies that have not been sent | continues |
-//! | `BackgroundReply` | is `SAVE`, `SYNC`, or a command that a gateway forwards to a node, such as `ACL LIST` | is dropped |
+//! | `BackgroundReply` | is `SAVE`, `SYNC`, or a command that a gateway forwards to a node, such as `ACL LIST` | is dropped. Behind `SYNC` it is always dropped, because `SYNC` closes the connection |
 //!
 //! A transaction waits at its `EXEC` in `CatchUp` if it contains a subscription, and in `ClusterQuery` if it contains a
 //! command about all clients. Its writes are sent only afterwards.
@@ -177,8 +180,9 @@ pub(super) enum Reason {
     /// A Sentinel command waits for a new leader to name the master, and times out after 1 s.
     Naming,
     /// A blocking command sleeps between its attempts. It wakes when one of its keys is written, at `CLIENT UNBLOCK`,
-    /// at its time-out, or when a stream entry can be claimed. It takes nothing during `CLIENT PAUSE`, or for 1.5 s
-    /// after a switch of the master. A pop also sleeps while its group has too many unacknowledged pops.
+    /// at its time-out, or when a stream entry can be claimed. It also sleeps during `CLIENT PAUSE`, and for 1.5 s
+    /// after a switch of the master, unless its client has closed. A pop also sleeps while its group has too many
+    /// unacknowledged pops.
     Data,
     /// The reply to `CLIENT KILL` waits until the killed clients have no request in flight, and times out after 10 s.
     Kills,

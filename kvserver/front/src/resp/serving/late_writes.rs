@@ -41,8 +41,8 @@
 //! an *orderly close* (a FIN), a complete command continues under the rule above.
 //!
 //! Memory is *scarce* while more than a quarter of the clients' memory limit is used or reserved. A *memory permit*
-//! reserves a part of that limit for one connection. [`processor`](crate::resp::processor)'s module `wait` defines when
-//! key eviction is *behind*.
+//! reserves a part of that limit for one connection, and memory is *free* if that reservation fits into the limit.
+//! [`processor`](crate::resp::processor)'s module `wait` defines when key eviction is *behind*.
 //!
 //! | the command waits | until |
 //! |---|---|
@@ -56,11 +56,14 @@
 //! | for a memory permit, if it is a write of at least 64 KiB, key eviction is behind, and no other large write of its event loop waits for key eviction | memory is free, no other connection of its event loop holds a permit, the holders stall for 2.5 s as above, or the client closes its side |
 //! | for a memory permit, if it is a write of at least 64 KiB, key eviction is behind, and another large write of its event loop already waits for key eviction | memory is free, or the client closes its side; there is no time limit. Once no large write waits for key eviction, the previous row applies |
 //! | behind an earlier read whose large reply needs a permit | that read has its permit, and has been repeated |
-//! | for its client to read earlier replies, unless these take at most about half as many bytes as their commands, and less than half of the clients' memory | the client reads, or `write_timeout` closes the connection; by default there is no time limit |
+//! | for its client to read earlier replies, once the socket's send buffer is full | the client reads, or `write_timeout` closes the connection. By default there is no time limit, but a reply with a leased element may stall for only 5 s |
 //! | for the event loop, which is serving other connections or has ended this one's time slice | the next round of the event loop |
 //! | while this process is paused, as in a suspended virtual machine | the process resumes; there is no time limit |
 //! | for a drain | 0.5 s have passed, 5 MiB have arrived, the client's close is seen, or memory becomes scarce (except after a process pause or a blocking command) |
-//! | for its event loop to distribute earlier pub/sub messages, if it or another command of its connection's request is `PUBLISH` or `SPUBLISH` | the undistributed messages take at most a quarter of their limit. A subscriber that reads too slowly is disconnected, and delays no publisher |
+//! | for its event loop to distribute earlier pub/sub messages, if it or another command of its connection's request is `PUBLISH` or `SPUBLISH` | the undistributed messages take at most 8 MiB, and at most 1/32 of the clients' memory. A subscriber that reads too slowly is disconnected, and delays no publisher |
+//!
+//! A bulk load does not wait for its client to read. Its commands continue while the unsent replies are at most about
+//! half as large as their commands, and take less than half of the clients' memory.
 //!
 //! A complete request is checked once more before it joins a batch. If it has at least 2 KiB, and together with other
 //! requests in flight would exceed three quarters of the clients' memory, it gets `TRYAGAIN` instead of waiting. The
