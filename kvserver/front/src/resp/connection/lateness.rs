@@ -18,7 +18,7 @@ pub(in crate::resp) struct Lateness {
     /// could then be hidden behind the unread input, so the socket must be drained first.
     pub(in crate::resp) drain: Option<Drain>,
     /// Whether the client is considered disconnected: one of its late writes has been refused, or
-    /// its input has ended while the socket was being drained.
+    /// its input has ended while a write waited for a drain.
     pub(in crate::resp) is_gone: bool,
     /// The end of the most recent process pause after which this socket has been examined.
     pub(in crate::resp) examined_after: Option<Instant>,

@@ -5,8 +5,8 @@
 //! afterwards, because it would overwrite the newer one. But a closed side alone proves nothing, since a script may
 //! send its commands, close its side, and read the replies. So the rule is:
 //!
-//! **A write that has waited for [`LATE_AFTER`] (2 s) is sent only if its client is still connected.** Otherwise it gets
-//! `TRYAGAIN`. This *lateness threshold* is not a time-out: a connected client gets no error from it.
+//! **A write that has waited for [`LATE_AFTER`] (2 s) is sent only if its client is still connected.** Otherwise it
+//! gets `TRYAGAIN`. This *lateness threshold* is not a time-out: a connected client gets no error from it.
 //!
 //! The threshold is applied twice. This module applies it to the time before the write joins a
 //! batch. The store's request sender applies it to the time since then: it does not send a late
@@ -32,7 +32,8 @@
 //! that did not fit, so the node cannot see it. The first write of a late connection with a full
 //! buffer therefore waits for a *drain*, in which the node reads ahead in order to find out whether
 //! the client has closed. If the buffer held no write, the drain begins once its commands have been executed, because
-//! the rest of the pipeline may still be crossing the network. Reads do not wait for that drain.
+//! the rest of the pipeline may still be crossing the network. Reads do not wait for that drain, and scarce memory ends
+//! it.
 //!
 //! # Waits
 //!
@@ -59,7 +60,7 @@
 //! | for its client to read earlier replies, once the socket's send buffer is full | the client reads, or `write_timeout` closes the connection. By default there is no time limit, but a reply with a leased element may stall for only 5 s |
 //! | for the event loop, which is serving other connections or has ended this one's time slice | the next round of the event loop |
 //! | while this process is paused, as in a suspended virtual machine | the process resumes; there is no time limit |
-//! | for a drain | 0.5 s have passed, 5 MiB have arrived, the client's close is seen, or memory becomes scarce (except after a process pause or a blocking command) |
+//! | for a drain | 0.5 s have passed, 5 MiB more are unparsed, the client's close is seen, or memory becomes scarce (except after a process pause or a blocking command) |
 //! | for its event loop to distribute earlier pub/sub messages, if it or another command of its connection's request is `PUBLISH` or `SPUBLISH` | the undistributed messages take at most 8 MiB, and at most 1/32 of the clients' memory. A subscriber that reads too slowly is disconnected, and delays no publisher |
 //!
 //! A bulk load does not wait for its client to read. Its commands continue while the unsent replies are at most about
@@ -102,7 +103,7 @@ const WINDOW_BYTES_MIN: usize = 48 << 10;
 /// A drain ends after this time at the latest.
 const DRAIN_TIME: Duration = Duration::from_millis(500);
 
-/// A drain ends once it has read this many additional bytes. By default, Linux buffers at most
+/// A drain ends once this many additional bytes are unparsed. By default, Linux buffers at most
 /// 4 MiB of a socket's unsent data, so a client that delivers more than that must still be sending.
 const DRAINED_BYTES_MAX: usize = 5 << 20;
 
@@ -134,8 +135,10 @@ impl Driver {
             // accepted only after a process pause or a blocking command, when clients have probably
             // disconnected.
             let is_blocked = socket.processor().is_some_and(CommandProcessor::is_blocked);
-            socket.lateness.drain.get_or_insert_default().ignores_scarcity |=
-                is_new_pause || is_blocked;
+            let drain = socket.lateness.drain.get_or_insert_default();
+            drain.ignores_scarcity |= is_new_pause || is_blocked;
+            // The pause has used up the time of a running drain.
+            drain.limits.take_if(|_| is_new_pause);
         }
     }
 
@@ -150,12 +153,15 @@ impl Driver {
         if let Some(drain) = socket.lateness.drain.take_if(is_due) {
             let unparsed_bytes = socket.unparsed_bytes();
             let bytes = unparsed_bytes + socket.unread_in_socket();
-            // If the client has sent nothing after this write, no unread input can hide its
-            // disconnection, so no drain is needed.
-            let has_sent_more = request.ops.len() > 1 || bytes > 0 || socket.is_within_command();
+            // One large write explains the full socket. Anything that the client had sent behind it would almost
+            // certainly have arrived with its last bytes, so a client with large values is not delayed.
+            let is_one_large_write = request.ops.len() == 1
+                && request.bytes >= WINDOW_BYTES_MIN
+                && bytes == 0
+                && !socket.is_within_command();
             // Start no new drain while much input from an earlier one is still unparsed. Otherwise
             // repeated drains during a long wait would use up the memory.
-            if has_sent_more
+            if !is_one_large_write
                 && unparsed_bytes < DRAINED_BYTES_MAX
                 && self.may_read_on(socket, drain)
             {
@@ -171,13 +177,16 @@ impl Driver {
     }
 
     /// Begins a pending drain if the connection has executed all its input. The bytes that did not fit into the socket
-    /// arrive a round trip after the node has made room, so an empty socket does not prove that no delayed write remains.
+    /// arrive a round trip after the node has made room, so an empty socket does not prove that no delayed write
+    /// remains.
     pub(super) fn begin_drain_if_caught_up(&self, socket: &mut ClientSocket) {
-        if let Some(drain @ Drain { limits: None, .. }) = socket.lateness.drain
+        if let Some(Drain { limits: None, .. }) = socket.lateness.drain
             && is_caught_up(socket)
         {
+            // No write is known to follow, so this drain is not worth scarce memory, or any for an unknown client.
             let limits = Some((self.now + DRAIN_TIME, DRAINED_BYTES_MAX));
-            socket.lateness.drain = Some(Drain { limits, ..drain });
+            let drain = Drain { limits, ignores_scarcity: false };
+            socket.lateness.drain = socket.is_authenticated().then_some(drain);
         }
     }
 
@@ -193,7 +202,8 @@ impl Driver {
         {
             socket.lateness.drain = None;
             // If the node itself has stopped reading, it will never see the close.
-            if socket.input.has_ended && !socket.has_client_left() {
+            let holds_write = socket.request.retry.as_ref().is_some_and(|held| !held.only_reads());
+            if socket.input.has_ended && holds_write {
                 self.count_as_gone(socket);
             }
         }

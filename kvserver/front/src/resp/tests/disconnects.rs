@@ -292,8 +292,9 @@ fn after_a_pause_the_end_of_a_pipeline_that_did_not_fit_tells_whether_its_client
 fn after_a_pause_a_write_that_is_not_all_of_a_full_socket_waits_for_the_rest() {
     let value = "x".repeat(50_000);
     let behind_reads = "EXISTS n\r\n".repeat(5000) + "INCR n\r\nINCR n\r\n";
+    let last_behind_reads = "EXISTS n\r\n".repeat(5000) + "INCR n\r\n";
     let before_a_part = format!("SET n {value}\r\n*3\r\n$3\r\nSET\r\n");
-    for pipeline in [behind_reads, before_a_part] {
+    for pipeline in [behind_reads, last_behind_reads, before_a_part] {
         let port = Port::with_one_event_loop();
         let mut client = port.connect();
         exchange(&mut client, "PING\r\n", "+PONG\r\n");
@@ -311,6 +312,7 @@ fn after_a_pause_a_write_that_is_not_all_of_a_full_socket_waits_for_the_rest() {
 
         // Over a network the end of the input arrives only after the node has made room.
         port.wait_for_bytes(bytes);
+        thread::sleep(Duration::from_millis(50));
         client.shutdown(Shutdown::Write).unwrap();
         let is_in_time = woke_at.elapsed() < Duration::from_millis(500);
         _ = BufReader::new(client).lines().map_while(Result::ok).count();
@@ -378,6 +380,39 @@ fn a_client_that_only_reads_after_a_full_socket_is_neither_delayed_nor_counted_a
     assert_eq!(client.reply(), "");
     let info = Client::of(&port).ask("INFO stats");
     assert!(info.contains("dropped_clients:0\r\n"), "{info}");
+}
+
+#[virtual_time::test]
+fn a_client_that_is_killed_during_a_drain_is_counted_once() {
+    let port = Port::open(RespOptions::default(), None);
+    let mut client = client_after_a_full_socket_of_late_reads(&port);
+    let id = client.ask("CLIENT ID");
+
+    let mut admin = Client::of(&port);
+    assert_eq!(admin.ask(&format!("CLIENT KILL ID {}", &id[1..])), ":1");
+    assert_eq!(client.reply(), "");
+    let info = admin.ask("INFO stats");
+    assert!(info.contains("dropped_clients:1\r\n"), "{info}");
+}
+
+#[virtual_time::test]
+fn a_process_pause_during_a_drain_starts_a_new_drain() {
+    let port = Port::with_one_event_loop();
+    let mut client = client_after_a_full_socket_of_late_reads(&port);
+    let gate = Arc::new(Barrier::new(2));
+    port.store.state.lock().gate = Some(Arc::clone(&gate));
+    let mut other = Client::of(&port);
+    other.send("GET k");
+    gate.wait();
+
+    client.send(&vec!["INCR n"; 40_000].join("\r\n"));
+    client.0.get_ref().shutdown(Shutdown::Write).unwrap();
+    thread::sleep(LATE_AFTER);
+    port.store.state.lock().pause_end = Some(Instant::now());
+    gate.wait();
+
+    _ = client.0.lines().map_while(Result::ok).count();
+    assert_eq!(Client::of(&port).ask("EXISTS n"), ":0");
 }
 
 #[virtual_time::test]
