@@ -31,9 +31,8 @@
 //! If a socket's receive buffer is full, the client's close (its FIN) is queued behind the bytes
 //! that did not fit, so the node cannot see it. The first write of a late connection with a full
 //! buffer therefore waits for a *drain*, in which the node reads ahead in order to find out whether
-//! the client has closed. If the buffer held no write, the drain begins once its commands have been executed, because
-//! the rest of the pipeline may still be crossing the network. Reads do not wait for that drain, and scarce memory ends
-//! it.
+//! the client has closed. If the buffer held no write, the drain begins once all its replies have been sent, because
+//! the rest of the pipeline may still be crossing the network. Reads do not wait for that drain.
 //!
 //! # Waits
 //!
@@ -60,7 +59,7 @@
 //! | for its client to read earlier replies, once the socket's send buffer is full | the client reads, or `write_timeout` closes the connection. By default there is no time limit, but a reply with a leased element may stall for only 5 s |
 //! | for the event loop, which is serving other connections or has ended this one's time slice | the next round of the event loop |
 //! | while this process is paused, as in a suspended virtual machine | the process resumes; there is no time limit |
-//! | for a drain | 0.5 s have passed, 5 MiB more are unparsed, the client's close is seen, or memory becomes scarce (except after a process pause or a blocking command) |
+//! | for a drain | 0.5 s have passed, about 5 MiB more are unparsed, the client's close is seen, or memory becomes scarce. Scarcity does not end a drain that a write has begun after a process pause or a blocking command |
 //! | for its event loop to distribute earlier pub/sub messages, if it or another command of its connection's request is `PUBLISH` or `SPUBLISH` | the undistributed messages take at most 8 MiB, and at most 1/32 of the clients' memory. A subscriber that reads too slowly is disconnected, and delays no publisher |
 //!
 //! A bulk load does not wait for its client to read. Its commands continue while the unsent replies are at most about
@@ -106,6 +105,10 @@ const DRAIN_TIME: Duration = Duration::from_millis(500);
 /// A drain ends once this many additional bytes are unparsed. By default, Linux buffers at most
 /// 4 MiB of a socket's unsent data, so a client that delivers more than that must still be sending.
 const DRAINED_BYTES_MAX: usize = 5 << 20;
+
+/// The same limit for a drain that begins with an empty socket, after late reads. It is lower, because no further drain
+/// starts while [`DRAINED_BYTES_MAX`] bytes are unparsed, and a write among these bytes may need one.
+const BYTES_AFTER_READS_MAX: usize = DRAINED_BYTES_MAX - (512 << 10);
 
 impl Driver {
     /// Reads the clock for a round of the event loop.
@@ -184,9 +187,10 @@ impl Driver {
             && is_caught_up(socket)
         {
             // No write is known to follow, so this drain is not worth scarce memory, or any for an unknown client.
-            let limits = Some((self.now + DRAIN_TIME, DRAINED_BYTES_MAX));
+            let limits = Some((self.now + DRAIN_TIME, BYTES_AFTER_READS_MAX));
             let drain = Drain { limits, ignores_scarcity: false };
-            socket.lateness.drain = socket.is_authenticated().then_some(drain);
+            let may_begin = socket.is_authenticated() && self.may_read_on(socket, drain);
+            socket.lateness.drain = may_begin.then_some(drain);
         }
     }
 

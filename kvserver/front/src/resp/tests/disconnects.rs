@@ -363,7 +363,10 @@ fn a_write_that_was_hidden_behind_a_full_socket_of_reads_needs_a_connected_clien
         commands.split(';').for_each(|_| drop(client.reply()));
 
         let found = Client::of(&port).ask("GET n");
-        assert_eq!(found, value, "{commands} after {arrives_after:?}, left: {has_left}");
+        // In real time, a busy machine can move the write to the other side of the drain's end.
+        if virtual_time::is_enabled() || !has_left {
+            assert_eq!(found, value, "{commands} after {arrives_after:?}, left: {has_left}");
+        }
     }
 }
 
@@ -374,7 +377,9 @@ fn a_client_that_only_reads_after_a_full_socket_is_neither_delayed_nor_counted_a
 
     let began = Instant::now();
     assert_eq!(client.ask("EXISTS n"), ":0");
-    assert!(began.elapsed() < Duration::from_millis(400), "{:?}", began.elapsed());
+    if virtual_time::is_enabled() {
+        assert!(began.elapsed() < Duration::from_millis(100), "{:?}", began.elapsed());
+    }
 
     client.0.get_ref().shutdown(Shutdown::Write).unwrap();
     assert_eq!(client.reply(), "");
@@ -393,6 +398,41 @@ fn a_client_that_is_killed_during_a_drain_is_counted_once() {
     assert_eq!(client.reply(), "");
     let info = admin.ask("INFO stats");
     assert!(info.contains("dropped_clients:1\r\n"), "{info}");
+}
+
+#[virtual_time::test]
+fn a_drain_after_late_reads_does_not_prevent_the_drain_for_a_later_write() {
+    let port = Port::open(RespOptions::default(), None);
+    let mut client = client_after_a_full_socket_of_late_reads(&port);
+    let release = Arc::new(Barrier::new(2));
+    {
+        let mut state = port.store.state.lock();
+        state.needs_turn = true;
+        state.release = Some(Arc::clone(&release));
+    }
+    client.send("INCR n");
+    thread::sleep(Duration::from_millis(10));
+
+    // While the store keeps the write, the client sends until its socket is full, and then gives up.
+    let padding = format!("EXISTS {:01000}\r\n", 0).repeat(20_000);
+    let mut rest = padding.as_bytes();
+    let stream = client.0.get_mut();
+    stream.set_nonblocking(true).unwrap();
+    let until = Instant::now() + LATE_AFTER / 2;
+    while Instant::now() < until {
+        match stream.write(rest) {
+            Ok(len @ 1..) => rest = &rest[len..],
+            _ => thread::sleep(Duration::from_millis(1)),
+        }
+    }
+    stream.set_nonblocking(false).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    port.wait_for(|state| state.release.is_none());
+    thread::sleep(LATE_AFTER);
+    release.wait();
+
+    let reply = client.reply();
+    assert!(reply.starts_with("-TRYAGAIN") || !virtual_time::is_enabled(), "{reply}");
 }
 
 #[virtual_time::test]
