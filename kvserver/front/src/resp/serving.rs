@@ -231,8 +231,10 @@ impl Driver {
 
         // The replies are withheld, for example until invalidations have been delivered (a fence).
         // The connection is woken when that wait ends, which is after the connections that received
-        // those invalidations.
-        if socket.processor().is_some_and(CommandProcessor::withholds_output) {
+        // those invalidations. Postponed commands must be sent again first.
+        if socket.request.retry.is_none()
+            && socket.processor().is_some_and(CommandProcessor::withholds_output)
+        {
             return Ok(Disposition::Keep);
         }
         // These replies may exceed the memory limit and get the client evicted. Yield before

@@ -125,6 +125,11 @@ impl Fences {
         }
     }
 
+    /// Whether a fence follows the request in flight.
+    pub(super) fn is_planned(&self) -> bool {
+        self.written_slots.is_some()
+    }
+
     /// Begins the fence that was planned for the request just answered. Returns false if it needs none.
     pub(super) fn begin_after_request(&mut self, front: &FrontEnd, state: &ClientState) -> bool {
         let Some(slots) = self.written_slots.take() else { return false };

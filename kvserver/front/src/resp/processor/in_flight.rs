@@ -15,6 +15,8 @@ pub(super) struct InFlight {
     pub(super) sent: Sent,
     /// Whether the request needs the slow-command slot.
     pub(super) needs_slot: bool,
+    /// Whether the replies to the pipeline's earlier commands wait for the fence after this request.
+    pub(super) withholds_replies: bool,
 }
 
 /// The commands that a request was sent for.

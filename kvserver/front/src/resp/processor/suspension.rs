@@ -298,7 +298,7 @@ impl CommandProcessor {
         self.users.on_sent(&request.ops);
         self.fences.plan_after(&request.ops, &self.front, &mut self.state);
         let needs_slot = request.sharing == Sharing::Turn;
-        self.activity = Activity::InFlight(InFlight { sent, needs_slot });
+        self.activity = Activity::InFlight(InFlight { sent, needs_slot, withholds_replies: false });
         request
     }
 
@@ -332,7 +332,7 @@ impl CommandProcessor {
         let noted = result.ok().and_then(|it| level_note::added_to(it, &*self.front.store));
         let mut result = noted.as_deref().map_or(result, Ok);
 
-        let InFlight { mut sent, needs_slot } = self.take_in_flight();
+        let InFlight { mut sent, needs_slot, .. } = self.take_in_flight();
         let answers = result.unwrap_or_default();
         observe::count_request(&sent, answers, took, &self.front, &self.state);
         if !matches!(sent, Sent::Users(_)) {
@@ -504,6 +504,16 @@ impl CommandProcessor {
         }
     }
 
+    /// Call this after [`answer`](Self::answer) has returned a request for postponed commands. If a fence follows that
+    /// request, the replies to the executed commands wait for it too.
+    ///
+    /// The fence cannot come between the requests: an invalidation could then overtake the reply to a later read.
+    pub(in crate::resp) fn withhold_replies_for_fence(&mut self) {
+        if let Activity::InFlight(in_flight) = &mut self.activity {
+            in_flight.withholds_replies = self.fences.is_planned();
+        }
+    }
+
     /// Gives up the request that [`answer`](Self::answer) has returned to be sent again.
     pub(in crate::resp) fn abandon_request(&mut self) -> Unanswered {
         match self.take_in_flight().sent {
@@ -547,7 +557,13 @@ impl CommandProcessor {
 
     /// Whether the replies so far must not be sent yet.
     pub(in crate::resp) fn withholds_output(&self) -> bool {
-        matches!(self.reason(), Some(Reason::Fence(FencePoint::AfterWrite) | Reason::Kills))
+        match &self.activity {
+            Activity::Running => false,
+            Activity::Waiting(wait) => {
+                matches!(wait.reason, Reason::Fence(FencePoint::AfterWrite) | Reason::Kills)
+            }
+            Activity::InFlight(in_flight) => in_flight.withholds_replies,
+        }
     }
 
     /// The size of the write that waits for eviction, if one does.

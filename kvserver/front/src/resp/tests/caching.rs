@@ -135,6 +135,36 @@ fn a_write_of_a_key_that_another_connection_caches_is_answered_after_its_invalid
 }
 
 #[virtual_time::test]
+fn a_write_before_a_postponed_command_is_answered_with_its_invalidation_unless_the_replies_are_large()
+ {
+    for (value_bytes, is_withheld) in [(1, true), (2 << 20, false)] {
+        let port = Port::at_highest_level(1);
+        let mut tracker = Client::of(&port);
+        tracker.ask(&format!("SETRANGE value {} x", value_bytes - 1));
+        tracker.ask("HELLO 3; CLIENT TRACKING ON OPTIN; CLIENT CACHING YES; GET k");
+        port.store.state.lock().postpones_last = true;
+        port.store.state.lock().catching_up = Some(Vec::new());
+
+        tracker.send("SET k 1\r\nGET value\r\nINCRBY n 7");
+        if !is_withheld {
+            assert_eq!(tracker.reply(), "+OK");
+            assert_eq!(tracker.reply().len(), value_bytes);
+        }
+        port.wait_for(|state| state.catching_up.as_ref().unwrap().len() == 1);
+        assert!(port.store.state.lock().requests.ends_with(&[2, 1]));
+        let unread_bytes = rustix::io::ioctl_fionread(tracker.0.get_ref()).unwrap();
+        assert_eq!(unread_bytes, 0, "a reply has passed the fence");
+
+        let caught_up = port.store.state.lock().catching_up.take().unwrap().remove(0);
+        caught_up(Ok(()));
+        if is_withheld {
+            assert_eq!([tracker.reply(), tracker.reply()], ["+OK", "x"]);
+        }
+        assert_eq!([tracker.reply(), tracker.reply()], [":7", "invalidate k"]);
+    }
+}
+
+#[virtual_time::test]
 fn a_client_that_may_have_missed_changes_gets_its_keys_unless_it_tracks_prefixes() {
     for (options, expected) in [("", OF_KEY), ("BCAST", OF_ALL)] {
         let mut tracker = Stepped::new(options);

@@ -59,6 +59,8 @@ struct TestState {
     failures: VecDeque<ExecuteError>,
     /// Whether the next request, which has one operation, is told that it needs the slow-command slot.
     needs_turn: bool,
+    /// Whether the last operation of the next request is postponed.
+    postpones_last: bool,
     /// Delays the answer to every request.
     delay: Option<Duration>,
     /// How long a call of `status` blocks its thread. This makes a command such as `INFO` take virtual time.
@@ -225,6 +227,12 @@ impl TestStore {
             return Ok(
                 vec![oarlock_keyspace::Answer::Error(oarlock_keyspace::OpError::NeedsTurn)].into()
             );
+        }
+        if std::mem::take(&mut state.postpones_last) {
+            drop(state);
+            let mut answers = self.execute_now(ops[..ops.len() - 1].to_vec())?.to_vec();
+            answers.push(oarlock_keyspace::Answer::Error(oarlock_keyspace::OpError::Deferred));
+            return Ok(answers.into());
         }
         if let Some(error) = state.failures.pop_front() {
             return Err(error);
