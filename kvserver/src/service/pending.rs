@@ -56,8 +56,9 @@
 //! deadline, unless its client has left and its connection has made no progress for 2 s.
 //!
 //! Even a write that was never sent needs a cancellation. If it returned directly, it would keep getting new deadlines,
-//! and its client would never get an error during an outage. The cancellation is skipped only if the deadline clock is
-//! stopped, for any of the reports or transfers listed above, and no attempt can have been executed.
+//! and its client would never get an error during an outage. The cancellation is skipped only if no attempt can have
+//! been executed, and either the deadline clock is stopped or a gateway's node has rejected the write for
+//! `CLIENT PAUSE`.
 //!
 //! The lateness threshold and the request deadline are independent, although both are 2 s by default. If the deadline
 //! clock runs, both pass at almost the same moment, and the client normally gets an error. A late write returns to its
@@ -77,10 +78,10 @@
 //! either.
 //!
 //! The exception is a change of settings or users. The node that receives it must pass it on to all other groups, and
-//! may be cut off from one of them. So it is hedged after 500 ms whatever the replies to the probes say, and a short one
-//! even during a transfer. If the gateway's user has restricted permissions, that node replaces the change's request id,
-//! so every hedge would execute the change again. In that case the change is hedged only if the node is known to be cut
-//! off, and never during a transfer.
+//! may be cut off from one of them. So it is hedged after 500 ms whatever the replies to the probes say, and a short
+//! one even during a transfer. If the gateway's user has restricted permissions, that node replaces the change's
+//! request id, so every hedge would execute the change again. In that case the change is hedged only if the node is
+//! known to be cut off, and never during a transfer.
 //!
 //! With a time-out below 2 s, the probe interval and these delays shrink in proportion.
 //!

@@ -28,9 +28,9 @@
 //!   memory for unsent replies to nodes and gateways. The leader *throttles* the sender until a reply of that size
 //!   would fit, and the sender's deadline clock is stopped meanwhile.
 //! - Raft accepts no commands. During a leadership transfer, that lasts until another peer leads or the transfer times
-//!   out. A leader that is in quarantine, or whose own disk is full while a majority has space, refuses commands until
-//!   another peer leads or that condition ends. The first leader of a new cluster refuses them until the bootstrap is
-//!   complete.
+//!   out (normally after 0.5 s). A leader that is in quarantine, or whose own disk is full while a majority has space,
+//!   refuses commands until another peer leads or that condition ends. The first leader of a new cluster refuses them
+//!   until the bootstrap is complete.
 //! - The write would be the first timestamped entry of its group, and the leader has received no clock reading from
 //!   another node for about 2 s. During those 2 s the write waits in the queue. Group 1 is an exception: its leader
 //!   then uses its own clock instead of rejecting the write.
@@ -137,9 +137,10 @@ enum Wait {
     /// Applies only to reads. A write that may touch the same keys is [in doubt](WritesInDoubt): it has been in the log
     /// for a long time without being committed. Ends at the first periodic check after that write is committed.
     WriteInDoubt,
-    /// The request needs a timestamp, and a new leader has not yet received enough clock readings from the other nodes.
-    /// Ends when the clock thread has those readings, or after about 0.5 s. For a group's first timestamp, the leader
-    /// waits for up to about 2 s.
+    /// The request needs a timestamp (it uses the time, any key has a TTL, the log is archived, or there are several
+    /// groups), and a new leader has not yet received enough clock readings from the other nodes. Ends when the clock
+    /// thread has those readings, or after about 0.5 s. For a group's first timestamp, the leader waits for up to about
+    /// 2 s.
     Clock,
 }
 

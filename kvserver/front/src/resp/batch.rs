@@ -33,9 +33,9 @@
 //! In the lane for pipelines that need several groups, the threshold in the table's second row is
 //! 1,024 commands instead of 512.
 //!
-//! The first two waits in the table serve to make requests larger. Neither applies if there is only
-//! one client. With several groups, the other groups' requests already keep the nodes busy, so a
-//! small second request would add cost without adding throughput.
+//! The first two waits in the table serve to make requests larger. A single client does not wait, except behind the
+//! acks of its own leases. With several groups, the other groups' requests already keep the nodes busy, so a small
+//! second request would add cost without adding throughput.
 //!
 //! The limits in the last two rows apply to all lanes together, so a slow group can use them up. A lane with no request
 //! in flight therefore sends one anyway, once every request in flight is at least 200 ms old. Without this rule, a long

@@ -19,12 +19,12 @@
 //! | `EarlierCommands`, or a request in flight | the connection's earlier commands have their results. A connection has one request in flight, with at most 1,024 commands or about 1 MiB | it continues |
 //! | `Announcement` | all nodes know the client's earlier subscription change, or 1 MiB of messages is held; 1 s at most | it continues |
 //! | `MasterSwitch`, only at the outgoing master, and only for a library that resends unanswered writes after a switch (go-redis) | 400 ms have passed since the switch began. The write then proceeds normally, without an error | it is dropped |
-//! | `BlockedClients` | the clients that are blocked on a key which this client has just filled have tried to pop; 0.5 s at most | it continues |
+//! | `BlockedClients`, if the write could remove or see elements that this client has just added | the clients that are blocked on a key which this client has just filled have tried to pop; 0.5 s at most | it continues |
 //! | `Users`, if this process's ACL may be stale or would deny the command, or a gateway knows too low a feature level for it | the ACL has been read from the leader, or that request fails | it continues |
 //! | `ClientPause` | the pause expires, or `CLIENT UNPAUSE` | it is dropped |
 //! | `KeyEviction`, if the write may add data and key eviction is behind | key eviction has caught up, has freed nothing for 2 s, or the write fits the connection's *allowance* of 16 KiB per second. A larger write accumulates several seconds' allowance | it stops waiting, and continues |
 //! | `Data`, for a blocking command | see [below](#blocking-commands) | see below |
-//! | `Fence`, after the write | this node has received the invalidations that the write causes; 1 s at most | only the reply is lost |
+//! | `Fence`, after the write | this node has received the invalidations that the write causes; 1 s at most | it continues, and the reply is still sent |
 //!
 //! A gateway accepts clients before it has reached any node. Until it has received the ACL, a write waits in `Users`.
 //! The write fails if the gateway reaches no node within its `--wait`.
@@ -49,13 +49,14 @@
 //! | while its group has too many unacknowledged pops: 65,536, or about 80 MiB (about 64 MiB for a pop above 64 KiB) | some are acknowledged or expire, or its time-out |
 //! | during a `CLIENT PAUSE` at a node that began after the command passed its checks. Otherwise it waits in `ClientPause`, like any write | the pause ends. Its time-out applies only if it has made an attempt and has found no data |
 //! | for 1.5 s after its node stops being the Sentinel master | that time has passed, or its time-out |
-//! | for 100 ms after a failed attempt, if its client has no other address to try, as at a gateway | a repeated attempt succeeds, even past its time-out, or fails in a way that a repetition cannot safely fix |
+//! | for 100 ms after a failed attempt, at a gateway | a repeated attempt succeeds, even past its time-out, or fails for a reason other than a missing or busy leader. An unknown result is retried only for a command whose elements are redelivered |
 //!
-//! `CLIENT UNBLOCK` ends each of these. A command that has slept until its time-out makes one last attempt, which pops
-//! only if the previous attempt has found data.
+//! `CLIENT UNBLOCK` ends each of these. A command that has slept until its time-out checks its keys once more, and
+//! still pops if they have data.
 //!
-//! If the client has no other address, a read of the ACL (`Users`) that finds no leader is repeated at once while the
-//! client is connected. The command is not blocked yet, so neither its time-out nor `CLIENT UNBLOCK` applies.
+//! At a gateway that has no ACL yet, a blocking command or a subscription repeats its read of the ACL (`Users`) while
+//! that finds no leader. After an orderly close, it gets the read's error. The command is not blocked yet, so neither
+//! its time-out nor `CLIENT UNBLOCK` applies.
 //!
 //! After an orderly close, a blocking command that has slept, or would have to sleep, closes the connection. That drops
 //! the commands behind it. A command that has not slept yet still makes its first attempt, and pops if that finds data,
@@ -65,16 +66,17 @@
 //! ## Waits of earlier commands
 //!
 //! A write waits for an earlier read that the leader sends back for a retry. That happens if the read finds an expired
-//! key while key expiry is paused after a slow command. It also happens after an outage, if any key has an absolute
-//! expiry time, until the new leader's first timestamp is applied. A read also waits for a write to its keys that has
-//! been uncommitted for 0.9 s.
+//! key while key expiry is paused. That pause begins once a slow command has stalled writes for 2 s, and ends when
+//! writes have run without delay for 0.5 s, or about 5 s after the stall. The leader also sends reads back after an
+//! outage, if any key has an absolute expiry time, until the new leader's first timestamp is applied. A read also waits
+//! for a write to its keys that has been uncommitted for 0.9 s, for up to 3 s in each attempt.
 //!
 //! The following waits also apply to other commands, and delay a write that is pipelined behind one of them. [`Reason`]
 //! says what ends each one.
 //!
 //! | reason | the earlier command | after an orderly close, the write |
 //! |---|---|---|
-//! | `Users` | gives a password (`AUTH`, `HELLO`), shows users, or is `MONITOR` or `SYNC`. These read the ACL from the leader even if the local copy seems current. A gateway skips the read for its own current or previous password, and for the clients' password. For a subscription, it repeats a read that finds no leader while the client is connected | continues |
+//! | `Users` | gives a password (`AUTH`, `HELLO`), shows users, or is `MONITOR` or `SYNC`. These read the ACL from the leader even if the local copy seems current. A gateway skips the read for its own current or previous password, and for the clients' password | continues |
 //! | `PasswordCheck`, only at a gateway | gives a password for the gateway's user, other than the gateway's current one (1 s at most) | continues |
 //! | `Fence` | is a tracked read (250 ms at most), `CLIENT TRACKING`, or a tracking client's `PING` or `INFO` (1 s at most) | continues |
 //! | `CatchUp` | is a subscription or a subscriber's `PING`, and waits for this process's change feed | is dropped if the current attempt fails or takes more than 2.5 s, and otherwise continues |
@@ -139,15 +141,16 @@ pub(super) enum Reason {
     /// wait for an [`Announcement`](Self::Announcement) begins. Every other wait of a command
     /// begins only after this one.
     EarlierCommands,
-    /// The client has changed its subscriptions. The replies wait until all nodes know this version
-    /// of the node's subscriptions, so that every later `PUBLISH` counts the subscriber. The wait
-    /// ends early if the held messages exceed 1 MiB, and times out after 1 s.
+    /// The client has changed its subscriptions. The replies to those changes, and all later commands, wait until all
+    /// nodes know this version of the node's subscriptions, so that every later `PUBLISH` counts the subscriber. The
+    /// wait ends early if the held messages exceed 1 MiB, and times out after 1 s.
     Announcement(Version),
     /// This node is about to stop being the Sentinels' master, and the client's library would send the write again to
     /// the next one. It lasts 400 ms, unless the client disconnects.
     MasterSwitch,
     /// The command would remove or see elements that this client has just added, so the clients that are blocked on
-    /// those keys go first. It ends when they have made their attempts at all nodes, and times out after 0.5 s.
+    /// those keys go first. It ends when they have made their attempts at all nodes, and times out after 0.5 s. A
+    /// gateway waits only for its own clients, and no node waits for those.
     BlockedClients,
     /// This process's copy of the ACL may be stale, or would deny the command, so a request fetches
     /// the current ACL. If that request fails and the copy may be stale, a data command gets the
@@ -170,7 +173,8 @@ pub(super) enum Reason {
     /// invalidate all caches. For a fence after a write, the reply waits instead of the command.
     Fence(FencePoint),
     /// A subscription, or a subscriber's `PING`, needs this node to have caught up. A failed attempt is repeated
-    /// without limit, unless the client has disconnected or would be better served by another node.
+    /// without limit, unless the client has disconnected or has waited for 2 s at a node that has no leader, lags or is
+    /// cut off from a group.
     CatchUp,
     /// A command about all clients waits for the replies of the other nodes, and times out after 1 s.
     ClusterQuery,

@@ -37,12 +37,13 @@
 //! # Waits
 //!
 //! These are all waits of a command outside the [processor](crate::resp::processor) and before a
-//! [batch](crate::resp::batch). A connection that is reset, killed or evicted during one of them loses its command. After
-//! an *orderly close* (a FIN), a complete command continues under the rule above.
+//! [batch](crate::resp::batch). A connection that is killed or evicted during one of them loses its command. After an *orderly close* (a FIN), a complete command continues under the rule above. A reset normally drops the command, but input that arrived before it may still be read, and then continues under the same rule.
 //!
 //! Memory is *scarce* while more than a quarter of the clients' memory limit is used or reserved. A *memory permit*
-//! reserves a part of that limit for one connection, and memory is *free* if that reservation fits into the limit.
-//! [`processor`](crate::resp::processor)'s module `wait` defines when key eviction is *behind*.
+//! reserves a part of that limit for one connection, and memory is *free* if that reservation fits into the limit. An
+//! event loop grants permits in the order of their requests, except that others may overtake a large write while
+//! another one waits for key eviction. [`processor`](crate::resp::processor)'s module `wait` defines when key eviction
+//! is *behind*.
 //!
 //! | the command waits | until |
 //! |---|---|
