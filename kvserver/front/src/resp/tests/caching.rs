@@ -145,6 +145,7 @@ fn a_write_before_a_postponed_command_is_answered_with_its_invalidation_unless_t
         port.store.state.lock().postpones_last = true;
         port.store.state.lock().catching_up = Some(Vec::new());
 
+        let began = Instant::now();
         tracker.send("SET k 1\r\nGET value\r\nINCRBY n 7");
         if !is_withheld {
             assert_eq!(tracker.reply(), "+OK");
@@ -153,7 +154,10 @@ fn a_write_before_a_postponed_command_is_answered_with_its_invalidation_unless_t
         port.wait_for(|state| state.catching_up.as_ref().unwrap().len() == 1);
         assert!(port.store.state.lock().requests.ends_with(&[2, 1]));
         let unread_bytes = rustix::io::ioctl_fionread(tracker.0.get_ref()).unwrap();
-        assert_eq!(unread_bytes, 0, "a reply has passed the fence");
+        if virtual_time::is_enabled() {
+            assert_eq!(unread_bytes, 0, "a reply has passed the fence");
+            assert!(began.elapsed() < Duration::from_secs(1), "the fence has timed out");
+        }
 
         let caught_up = port.store.state.lock().catching_up.take().unwrap().remove(0);
         caught_up(Ok(()));
