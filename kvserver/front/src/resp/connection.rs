@@ -48,10 +48,6 @@ const PROGRESS_BYTES: usize = 16 << 10;
 /// While a client waits for the store, reading pauses at about this many unparsed bytes.
 const READ_AHEAD_BYTES: usize = 64 << 10;
 
-/// The most bytes of replies that wait for their pipeline's postponed commands and its fence. Withheld replies exert no
-/// back-pressure, so without this limit a pipeline of large replies could get its client evicted.
-const WITHHELD_BYTES_MAX: usize = 1 << 20;
-
 /// A connection that the node wants to close may leave its last replies unread for this long.
 const CLOSING_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -311,7 +307,6 @@ impl ClientSocket {
         now: Instant,
     ) -> Option<StoreRequest> {
         self.unconfirmed.add(result.unwrap_or_default(), now);
-        let is_sending = self.has_replies();
         let Phase::Active(processor) = &mut self.phase else { return None };
         if let Some(eviction) = &mut self.eviction {
             let mut dropped = Vec::new();
@@ -328,8 +323,6 @@ impl ClientSocket {
             let end = self.written_bytes + (sealed + self.out.unsent_bytes()) as u64;
             self.unconfirmed.place(end, || self.input.received_bytes + unread_bytes(&self.stream));
             self.unconfirmed.locate(self.written_bytes, self.wire_bytes);
-        } else if !is_sending && self.out.unsent_bytes() <= WITHHELD_BYTES_MAX {
-            processor.withhold_replies_for_fence();
         }
 
         // After an error that makes clients retry, the rest of the pipeline is rejected too, so we

@@ -231,10 +231,8 @@ impl Driver {
 
         // The replies are withheld, for example until invalidations have been delivered (a fence).
         // The connection is woken when that wait ends, which is after the connections that received
-        // those invalidations. Postponed commands must be sent again first.
-        if socket.request.retry.is_none()
-            && socket.processor().is_some_and(CommandProcessor::withholds_output)
-        {
+        // those invalidations.
+        if socket.processor().is_some_and(CommandProcessor::withholds_output) {
             return Ok(Disposition::Keep);
         }
         // These replies may exceed the memory limit and get the client evicted. Yield before
@@ -478,7 +476,9 @@ impl Driver {
         socket: &mut ClientSocket,
         request: &StoreRequest,
     ) -> bool {
-        self.holds_for_drain(token, socket, request) || self.hold_publisher(token, request)
+        socket.processor().is_some_and(CommandProcessor::withholds_output)
+            || self.holds_for_drain(token, socket, request)
+            || self.hold_publisher(token, request)
     }
 
     /// Sends the replies of a connection whose command is waiting, and releases or parks its memory

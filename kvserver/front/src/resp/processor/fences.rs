@@ -32,13 +32,16 @@ pub(super) enum FencePoint {
     /// invalidations are then sent no later than the reply. This matters because a program may
     /// write on one connection, and then read from the cache of another.
     AfterWrite,
+    /// The same, for the executed part of a pipeline whose other commands the store has postponed. The client's own
+    /// invalidations still wait for the whole pipeline, because they could overtake the reply to one of its reads.
+    BetweenRequests,
 }
 
 impl FencePoint {
     pub(super) fn wait_max(self) -> Duration {
         match self {
             Self::BeforeRead => PEER_TIMEOUT / 4,
-            Self::BeforeCheck | Self::AfterWrite => PEER_TIMEOUT,
+            Self::BeforeCheck | Self::AfterWrite | Self::BetweenRequests => PEER_TIMEOUT,
         }
     }
 }
@@ -125,14 +128,16 @@ impl Fences {
         }
     }
 
-    /// Whether a fence follows the request in flight.
-    pub(super) fn is_planned(&self) -> bool {
-        self.written_slots.is_some()
-    }
-
     /// Begins the fence that was planned for the request just answered. Returns false if it needs none.
     pub(super) fn begin_after_request(&mut self, front: &FrontEnd, state: &ClientState) -> bool {
         let Some(slots) = self.written_slots.take() else { return false };
+        self.begin(&slots, front, state);
+        true
+    }
+
+    /// Like [`begin_after_request`](Self::begin_after_request), but the fence stays planned for the postponed commands.
+    pub(super) fn begin_between_requests(&mut self, front: &FrontEnd, state: &ClientState) -> bool {
+        let Some(slots) = self.written_slots.clone() else { return false };
         self.begin(&slots, front, state);
         true
     }
@@ -171,7 +176,7 @@ impl Fences {
         let protects_cache = match point {
             FencePoint::BeforeRead => return,
             FencePoint::BeforeCheck => state.tracker.is_some(),
-            FencePoint::AfterWrite => true,
+            FencePoint::AfterWrite | FencePoint::BetweenRequests => true,
         };
         if let Some(listeners) = &front.listeners
             && protects_cache
@@ -179,7 +184,10 @@ impl Fences {
         {
             listeners.caches.invalidate_all();
         }
-        if let Some(tracker) = &state.tracker {
+        // A tracked script may be among the postponed commands.
+        if let Some(tracker) = &state.tracker
+            && point != FencePoint::BetweenRequests
+        {
             tracker.cache.set_awaits_reads(false);
         }
     }

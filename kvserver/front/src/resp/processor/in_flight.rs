@@ -1,5 +1,7 @@
 //! What a connection keeps while its request is at the store.
 
+use std::time::Instant;
+
 use oarlock_keyspace::Answer;
 use oarlock_keyspace::commands::CommandError;
 
@@ -15,8 +17,9 @@ pub(super) struct InFlight {
     pub(super) sent: Sent,
     /// Whether the request needs the slow-command slot.
     pub(super) needs_slot: bool,
-    /// Whether the replies to the pipeline's earlier commands wait for the fence after this request.
-    pub(super) withholds_replies: bool,
+    /// Set while the request and the replies to its pipeline's earlier commands wait for the fence
+    /// [`BetweenRequests`](super::fences::FencePoint::BetweenRequests), which times out then.
+    pub(super) fence_deadline: Option<Instant>,
 }
 
 /// The commands that a request was sent for.

@@ -124,11 +124,35 @@ impl CommandProcessor {
         }
     }
 
+    /// Begins the fence for the replies that precede the request for postponed commands, if they need one.
+    fn begin_fence_between_requests(&mut self) {
+        if let Activity::InFlight(in_flight) = &mut self.activity
+            && self.fences.begin_between_requests(&self.front, &self.state)
+        {
+            in_flight.fence_deadline =
+                Some(Instant::now() + FencePoint::BetweenRequests.wait_max());
+        }
+    }
+
+    /// Ends that fence if it is over or has timed out. Returns whether it has ended.
+    fn end_fence_between_requests(&mut self, now: Instant) -> bool {
+        let Activity::InFlight(in_flight) = &mut self.activity else { return false };
+        let is_over = |at: &mut Instant| *at <= now || self.fences.outcome().is_some();
+        let has_ended = in_flight.fence_deadline.take_if(is_over).is_some();
+        if has_ended {
+            self.fences.end(FencePoint::BetweenRequests, &self.front, &self.state);
+        }
+        has_ended
+    }
+
     /// Ends each wait that is over. Returns what the owner must do, or `None` if the processor is running.
     pub(super) fn resume(&mut self, slice: &mut TimeSlice<'_>) -> Option<Next> {
         loop {
             match self.activity {
-                Activity::InFlight(_) => return Some(Next::NeedsAnswers),
+                Activity::InFlight(_) => {
+                    let may_reply = self.end_fence_between_requests(slice.now);
+                    return Some(if may_reply { Next::More } else { Next::NeedsAnswers });
+                }
                 // The last command may have asked that its reply wait.
                 Activity::Running if self.state.background_reply.is_some() => {
                     self.activity = Activity::waiting(Reason::BackgroundReply, None);
@@ -298,7 +322,7 @@ impl CommandProcessor {
         self.users.on_sent(&request.ops);
         self.fences.plan_after(&request.ops, &self.front, &mut self.state);
         let needs_slot = request.sharing == Sharing::Turn;
-        self.activity = Activity::InFlight(InFlight { sent, needs_slot, withholds_replies: false });
+        self.activity = Activity::InFlight(InFlight { sent, needs_slot, fence_deadline: None });
         request
     }
 
@@ -368,9 +392,14 @@ impl CommandProcessor {
 
         match (sent, result) {
             (Sent::Pipeline(sent), Ok(answers)) => {
+                let earlier_bytes = out.len();
                 let mut replier = pipelining::replier(&self.front, &self.state, took, out);
                 if let Some((request, sent)) = sent.answer(answers, &mut replier) {
-                    return Some(self.send(request, Sent::Pipeline(sent)));
+                    let request = self.send(request, Sent::Pipeline(sent));
+                    if out.len() > earlier_bytes {
+                        self.begin_fence_between_requests();
+                    }
+                    return Some(request);
                 }
             }
             (Sent::Pipeline(sent), Err(error)) => {
@@ -504,16 +533,6 @@ impl CommandProcessor {
         }
     }
 
-    /// Call this after [`answer`](Self::answer) has returned a request for postponed commands. If a fence follows that
-    /// request, the replies to the executed commands wait for it too.
-    ///
-    /// The fence cannot come between the requests: an invalidation could then overtake the reply to a later read.
-    pub(in crate::resp) fn withhold_replies_for_fence(&mut self) {
-        if let Activity::InFlight(in_flight) = &mut self.activity {
-            in_flight.withholds_replies = self.fences.is_planned();
-        }
-    }
-
     /// Gives up the request that [`answer`](Self::answer) has returned to be sent again.
     pub(in crate::resp) fn abandon_request(&mut self) -> Unanswered {
         match self.take_in_flight().sent {
@@ -532,7 +551,18 @@ impl CommandProcessor {
 /// What the owner of the processor needs to know about its state.
 impl CommandProcessor {
     fn reason(&self) -> Option<Reason> {
-        if let Activity::Waiting(wait) = &self.activity { Some(wait.reason) } else { None }
+        self.wait().map(|wait| wait.reason)
+    }
+
+    fn wait(&self) -> Option<Wait> {
+        match &self.activity {
+            Activity::Running => None,
+            Activity::Waiting(wait) => Some(*wait),
+            Activity::InFlight(in_flight) => {
+                let reason = Reason::Fence(FencePoint::BetweenRequests);
+                in_flight.fence_deadline.map(|at| Wait { reason, deadline: Some(at) })
+            }
+        }
     }
 
     pub(in crate::resp) fn is_in_flight(&self) -> bool {
@@ -555,15 +585,14 @@ impl CommandProcessor {
         self.is_blocked() || self.reason().is_some_and(|reason| reason != Reason::BackgroundReply)
     }
 
-    /// Whether the replies so far must not be sent yet.
+    /// Whether the replies so far must not be sent yet. A request for postponed commands then waits too.
     pub(in crate::resp) fn withholds_output(&self) -> bool {
-        match &self.activity {
-            Activity::Running => false,
-            Activity::Waiting(wait) => {
-                matches!(wait.reason, Reason::Fence(FencePoint::AfterWrite) | Reason::Kills)
-            }
-            Activity::InFlight(in_flight) => in_flight.withholds_replies,
-        }
+        matches!(
+            self.reason(),
+            Some(
+                Reason::Fence(FencePoint::AfterWrite | FencePoint::BetweenRequests) | Reason::Kills
+            )
+        )
     }
 
     /// The size of the write that waits for eviction, if one does.
@@ -574,8 +603,7 @@ impl CommandProcessor {
 
     /// When the processor must advance, even if it is not woken.
     pub(in crate::resp) fn wakes_at(&self) -> Option<Instant> {
-        let deadline =
-            if let Activity::Waiting(wait) = &self.activity { wait.deadline } else { None };
+        let deadline = self.wait().and_then(|wait| wait.deadline);
         deadline.into_iter().chain(self.monitor_due_at()).min()
     }
 }

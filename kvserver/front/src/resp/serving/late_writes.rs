@@ -187,11 +187,11 @@ impl Driver {
         if let Some(Drain { limits: None, .. }) = socket.lateness.drain
             && is_caught_up(socket)
         {
-            // No write is known to follow, so this drain is not worth scarce memory, or any for an unknown client.
+            // No write is known to follow. So scarce memory ends this drain after one read of the socket, and an
+            // unauthenticated client gets none.
             let limits = Some((self.now + DRAIN_TIME, BYTES_AFTER_READS_MAX));
             let drain = Drain { limits, ignores_scarcity: false };
-            let may_begin = socket.is_authenticated() && self.may_read_on(socket, drain);
-            socket.lateness.drain = may_begin.then_some(drain);
+            socket.lateness.drain = socket.is_authenticated().then_some(drain);
         }
     }
 

@@ -135,36 +135,37 @@ fn a_write_of_a_key_that_another_connection_caches_is_answered_after_its_invalid
 }
 
 #[virtual_time::test]
-fn a_write_before_a_postponed_command_is_answered_with_its_invalidation_unless_the_replies_are_large()
- {
-    for (value_bytes, is_withheld) in [(1, true), (2 << 20, false)] {
+fn a_write_before_a_postponed_command_is_answered_after_its_invalidation() {
+    for catches_up in [true, false] {
         let port = Port::at_highest_level(1);
-        let mut tracker = Client::of(&port);
-        tracker.ask(&format!("SETRANGE value {} x", value_bytes - 1));
-        tracker.ask("HELLO 3; CLIENT TRACKING ON OPTIN; CLIENT CACHING YES; GET k");
-        port.store.state.lock().postpones_last = true;
+        let [mut tracker, mut writer] = [&port; 2].map(Client::of);
+        tracker.ask("HELLO 3; CLIENT TRACKING ON; GET k");
         port.store.state.lock().catching_up = Some(Vec::new());
+        port.store.state.lock().postpones_last = true;
 
-        let began = Instant::now();
-        tracker.send("SET k 1\r\nGET value\r\nINCRBY n 7");
-        if !is_withheld {
-            assert_eq!(tracker.reply(), "+OK");
-            assert_eq!(tracker.reply().len(), value_bytes);
-        }
-        port.wait_for(|state| state.catching_up.as_ref().unwrap().len() == 1);
-        assert!(port.store.state.lock().requests.ends_with(&[2, 1]));
-        let unread_bytes = rustix::io::ioctl_fionread(tracker.0.get_ref()).unwrap();
+        writer.send("SET k 1\r\nINCR n");
+        port.wait_for(|state| !state.catching_up.as_ref().unwrap().is_empty());
+        std::thread::sleep(Duration::from_millis(10));
         if virtual_time::is_enabled() {
-            assert_eq!(unread_bytes, 0, "a reply has passed the fence");
-            assert!(began.elapsed() < Duration::from_secs(1), "the fence has timed out");
+            let unread_bytes = rustix::io::ioctl_fionread(writer.0.get_ref()).unwrap();
+            assert_eq!(unread_bytes, 0, "the reply has passed its fence");
         }
 
+        // The reply waits only for the fence or its time-out, and not for the postponed command.
+        let release = Arc::new(std::sync::Barrier::new(2));
+        port.store.state.lock().release = Some(Arc::clone(&release));
         let caught_up = port.store.state.lock().catching_up.take().unwrap().remove(0);
-        caught_up(Ok(()));
-        if is_withheld {
-            assert_eq!([tracker.reply(), tracker.reply()], ["+OK", "x"]);
+        let began = Instant::now();
+        if catches_up {
+            caught_up(Ok(()));
         }
-        assert_eq!([tracker.reply(), tracker.reply()], [":7", "invalidate k"]);
+        assert_eq!([writer.reply(), tracker.reply()], ["+OK", "invalidate k"]);
+        if virtual_time::is_enabled() {
+            assert_eq!(began.elapsed() < Duration::from_millis(500), catches_up);
+        }
+
+        release.wait();
+        assert_eq!(writer.reply(), ":1");
     }
 }
 
