@@ -411,6 +411,11 @@ impl ClientSocket {
         has_unsent && !self.processor().is_some_and(CommandProcessor::withholds_output)
     }
 
+    /// Whether the replies to a pipeline's executed commands, and the request for its postponed ones, wait for a fence.
+    pub(super) fn is_between_requests(&self) -> bool {
+        self.processor().is_some_and(|it| it.is_in_flight() && it.withholds_output())
+    }
+
     /// Whether a request is on its way to the store or back.
     pub(super) fn is_waiting_for_store(&self) -> bool {
         self.request.retry.is_none() && self.processor().is_some_and(CommandProcessor::is_in_flight)

@@ -344,6 +344,13 @@ impl SentPipeline {
             .any(|(op, early)| is_executed(early) && !op.is_read())
     }
 
+    /// Whether these `answers` to the request in flight show that it has executed a write.
+    pub(super) fn executes_write(&self, answers: &[Answer]) -> bool {
+        self.commands_in_flight()
+            .zip(answers)
+            .any(|((_, op), answer)| !answer.is_postponed() && op.is_some_and(|op| !op.is_read()))
+    }
+
     /// The commands of the request in flight, in order, each with its operation.
     pub(super) fn commands_in_flight(&self) -> impl Iterator<Item = (CommandId, Option<&Op>)> {
         self.commands

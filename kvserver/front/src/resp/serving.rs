@@ -378,7 +378,9 @@ impl Driver {
             }
             match socket.permit {
                 Permit::Awaited(Purpose::Answers) => return Ok(Disposition::Keep),
-                Permit::Granted(Purpose::Replies) if !socket.has_replies() => {
+                Permit::Granted(Purpose::Replies)
+                    if !socket.has_replies() && !socket.is_between_requests() =>
+                {
                     self.end_permit(token, socket);
                 }
                 _ => {}
@@ -476,7 +478,7 @@ impl Driver {
         socket: &mut ClientSocket,
         request: &StoreRequest,
     ) -> bool {
-        socket.processor().is_some_and(CommandProcessor::withholds_output)
+        socket.is_between_requests()
             || self.holds_for_drain(token, socket, request)
             || self.hold_publisher(token, request)
     }

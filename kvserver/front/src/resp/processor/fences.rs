@@ -135,11 +135,15 @@ impl Fences {
         true
     }
 
-    /// Like [`begin_after_request`](Self::begin_after_request), but the fence stays planned for the postponed commands.
-    pub(super) fn begin_between_requests(&mut self, front: &FrontEnd, state: &ClientState) -> bool {
-        let Some(slots) = self.written_slots.clone() else { return false };
+    /// Whether the replies to the request in flight must wait for a fence.
+    pub(super) fn is_planned(&self) -> bool {
+        self.written_slots.is_some()
+    }
+
+    /// Begins the planned fence, which also stays planned for the postponed commands.
+    pub(super) fn begin_between_requests(&mut self, front: &FrontEnd, state: &ClientState) {
+        let slots = self.written_slots.clone().unwrap_or_default();
         self.begin(&slots, front, state);
-        true
     }
 
     /// Begins a fence for the keys in `slots`, or for all keys if there is no slot.

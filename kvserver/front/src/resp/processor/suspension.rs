@@ -124,11 +124,10 @@ impl CommandProcessor {
         }
     }
 
-    /// Begins the fence for the replies that precede the request for postponed commands, if they need one.
+    /// Begins the fence for the executed writes that precede the request for postponed commands.
     fn begin_fence_between_requests(&mut self) {
-        if let Activity::InFlight(in_flight) = &mut self.activity
-            && self.fences.begin_between_requests(&self.front, &self.state)
-        {
+        if let Activity::InFlight(in_flight) = &mut self.activity {
+            self.fences.begin_between_requests(&self.front, &self.state);
             in_flight.fence_deadline =
                 Some(Instant::now() + FencePoint::BetweenRequests.wait_max());
         }
@@ -392,11 +391,11 @@ impl CommandProcessor {
 
         match (sent, result) {
             (Sent::Pipeline(sent), Ok(answers)) => {
-                let earlier_bytes = out.len();
+                let needs_fence = self.fences.is_planned() && sent.executes_write(answers);
                 let mut replier = pipelining::replier(&self.front, &self.state, took, out);
                 if let Some((request, sent)) = sent.answer(answers, &mut replier) {
                     let request = self.send(request, Sent::Pipeline(sent));
-                    if out.len() > earlier_bytes {
+                    if needs_fence {
                         self.begin_fence_between_requests();
                     }
                     return Some(request);

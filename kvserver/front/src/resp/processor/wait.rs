@@ -24,7 +24,7 @@
 //! | `ClientPause` | the pause expires, or `CLIENT UNPAUSE` | it is dropped |
 //! | `KeyEviction`, if the write may add data and key eviction is behind | key eviction has caught up, has freed nothing for 2 s, or the write fits the connection's *allowance* of 16 KiB per second. A larger write accumulates several seconds' allowance | it stops waiting, and continues |
 //! | `Data`, for a blocking command | see [below](#blocking-commands) | see below |
-//! | `Fence`, after the write, and before the postponed commands of its pipeline are sent again | this node has received the invalidations that the write causes; 1 s at most | it continues, and the reply is still sent |
+//! | `Fence`, after the write, and before the postponed commands of its pipeline are sent again | this node has received the invalidations that the write causes; 1 s at most for each executed part of the pipeline | it continues, and the reply is still sent |
 //!
 //! A gateway accepts clients before it has reached any node. Until it has received the ACL, a write waits in `Users`.
 //! The write fails if the gateway reaches no node within its `--wait`.

@@ -170,6 +170,20 @@ fn a_write_before_a_postponed_command_is_answered_after_its_invalidation() {
 }
 
 #[virtual_time::test]
+fn a_part_of_a_pipeline_that_has_executed_no_write_needs_no_fence() {
+    let port = Port::at_highest_level(1);
+    let [mut tracker, mut writer] = [&port; 2].map(Client::of);
+    tracker.ask("HELLO 3; CLIENT TRACKING ON; GET k");
+    port.store.state.lock().catching_up = Some(Vec::new());
+    port.store.state.lock().postpones_last = true;
+
+    writer.send("EXISTS other\r\nSET k 1");
+    assert_eq!([writer.reply(), writer.reply()], [":0", "+OK"]);
+    let fences = port.store.state.lock().catching_up.take().unwrap();
+    assert_eq!(fences.len(), 1);
+}
+
+#[virtual_time::test]
 fn a_client_that_may_have_missed_changes_gets_its_keys_unless_it_tracks_prefixes() {
     for (options, expected) in [("", OF_KEY), ("BCAST", OF_ALL)] {
         let mut tracker = Stepped::new(options);
