@@ -133,6 +133,39 @@ fn a_node_counts_monitors_pauses_and_kills_the_clients_of_a_gateway() {
 }
 
 #[virtual_time::test]
+fn a_pause_can_be_ended_through_a_gateway_while_it_holds_a_forwarded_command() {
+    let nodes = Nodes::start();
+    let gateway = Gateway::to(&nodes, "");
+    let [mut admin, mut agent] = [(); 2].map(|()| gateway.redis());
+
+    execute(&mut admin, "CLIENT PAUSE 600000");
+    agent.send_packed_command(b"PUBSUB NUMPAT\r\n").unwrap();
+    std::thread::sleep(std::time::Duration::from_millis(300));
+    execute(&mut admin, "CLIENT UNPAUSE");
+    assert_eq!(agent.recv_response(), Ok(redis::Value::Int(0)));
+}
+
+#[virtual_time::test]
+fn a_pause_of_writes_lets_the_same_commands_pass_at_a_gateway_as_at_a_node() {
+    for has_groups in [false, true] {
+        let nodes = Nodes::start();
+        if has_groups {
+            run_at(&nodes, 1, "group add");
+        }
+        let gateway = Gateway::to(&nodes, "");
+        let clients = [nodes.redis(1), gateway.redis()];
+        execute(&mut nodes.redis(1), "CLIENT PAUSE 600000 WRITE");
+
+        for mut client in clients {
+            let script =
+                redis::cmd("EVAL").arg("#!lua flags=no-writes\nreturn 7").arg(0).query(&mut client);
+            assert_eq!(script, Ok(7), "groups: {has_groups}");
+            execute(&mut client, "CONFIG SET maxmemory 1gb");
+        }
+    }
+}
+
+#[virtual_time::test]
 fn a_pause_drops_the_writes_of_clients_that_leave_or_are_killed() {
     for has_groups in [false, true] {
         let nodes = Nodes::start();

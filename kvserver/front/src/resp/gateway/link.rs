@@ -53,6 +53,8 @@ pub struct GatewayLink {
     /// The queue of the thread that executes the gateway's cluster-wide commands. The first such command starts that
     /// thread.
     command_queue: Mutex<Option<Sender<QueuedCommand>>>,
+    /// The same for `CLIENT UNPAUSE`, which must not wait behind a command that the pause holds.
+    unpause_queue: Mutex<Option<Sender<QueuedCommand>>>,
 }
 
 impl GatewayLink {
@@ -76,8 +78,17 @@ impl GatewayLink {
     ) -> Arc<Self> {
         let (name, proof) = claim.name_and_proof();
         let name = name.to_owned();
-        let (presence, command_queue) = Default::default();
-        Arc::new(Self { front, name, proof, address, confirmation, presence, command_queue })
+        let (presence, command_queue, unpause_queue) = Default::default();
+        Arc::new(Self {
+            front,
+            name,
+            proof,
+            address,
+            confirmation,
+            presence,
+            command_queue,
+            unpause_queue,
+        })
     }
 
     fn pending_confirmation(&self) -> Option<&Arc<Confirmation>> {
@@ -212,15 +223,17 @@ impl GatewayLink {
     /// forwarded to this node. The reply is encoded in the Redis protocol.
     pub fn execute(&self, user: GatewayUser, args: &[u8], reply: ReplySlot) {
         let Ok(command) = codec::decode::<ForwardedCommand>(args) else { return };
-        if command.words.is_empty()
-            || !front_end_command_of(&command.words)
-                .is_some_and(|name| FORWARDED_COMMANDS.contains(&name))
-        {
+        if command.words.is_empty() {
             return;
         }
+        let queue = match front_end_command_of(&command.words) {
+            Some("client|unpause") => &self.unpause_queue,
+            Some(name) if FORWARDED_COMMANDS.contains(&name) => &self.command_queue,
+            _ => return,
+        };
 
         let presence = self.presence.lock().clone();
-        let mut command_queue = self.command_queue.lock();
+        let mut command_queue = queue.lock();
         if command_queue.is_none() {
             let (sender, receiver) = bounded(COMMANDS_MAX);
             let front = Arc::clone(&self.front);

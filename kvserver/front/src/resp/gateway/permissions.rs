@@ -135,7 +135,8 @@ impl GatewayUser {
         let mut commands = ops.iter().filter(|op| !matches!(op, Op::Settle { .. })).peekable();
         if commands.peek().is_some() {
             let writes = commands.any(|op| !op.is_read());
-            checked.is_paused = self.front.pause.holds_until(|| writes).is_some();
+            let writes_data = || ops.iter().any(|op| is_write_op(op));
+            checked.is_paused = self.front.pause.holds_until(writes_data).is_some();
             self.front.gateways.writes.fetch_add(writes.into(), Ordering::Relaxed);
         }
         checked
