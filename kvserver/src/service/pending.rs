@@ -6,7 +6,7 @@
 //!
 //! | a request waits for | until |
 //! |---|---|
-//! | a known leader, and a connection to it | both exist. The sender checks every 30 ms, and at once when it learns of a new leader. A node with a healthy replica does not wait for the connection: its call fails at once, counts as lost, and is retried |
+//! | a known leader, and a connection to it | both exist. The sender checks every 30 ms, and at once when it learns of a new leader. A node whose replica is a running voter that keeps up does not check the connection. The transport holds its call during a connection attempt, and fails it during the back-off. A failed call counts as lost, and is retried |
 //! | a request id, if it writes. A session's unfinished writes may span at most 1,024 sequence numbers | the oldest unfinished write is answered or abandoned. The sender checks every 30 ms |
 //! | the reply to an attempt | the reply arrives, the call is lost, or the leader changes |
 //! | a retry, after an attempt was lost, had an unknown result, or was sent back (`NotLeader`, `Superseded`) | 30 ms have passed, or a new leader is known. There is no pause if the reply names a better route or a higher feature level, or if the session was evicted and is replaced |

@@ -58,7 +58,7 @@
 //! # Slow commands
 //!
 //! A group executes one request at a time, so a slow request blocks all its clients. A request may therefore run for
-//! long only while it holds the [slow-command slot](slots). A group holds one such slot at a time. The slot is
+//! long only while it holds the [slow-command slot](slots). A group runs one slow command at a time. The slot is
 //! unrelated to the front end's memory permits and to the applier's permit for large work.
 //!
 //! A command normally runs first as a *fast attempt* with a small work budget. If a Redis client's command exceeds that
@@ -81,9 +81,9 @@
 //! slow command may also have to wait for a slow command of another group. It waits for at most 5 s behind each such
 //! command, and then runs concurrently with it.
 //!
-//! A request keeps its place in the line for the slot across retries. It is refused as `Busy` if 200 requests are
-//! already waiting, or if it would wait for more than 1 to 1.5 s behind runaway scripts, which run until a limit aborts
-//! them.
+//! A request keeps its place in the line for the slot across retries, even if its front end resends it with a new
+//! request id. It is refused as `Busy` if 200 requests are already waiting, or if it would wait for more than 1 to 1.5
+//! s behind runaway scripts, which run until a limit aborts them.
 
 mod line;
 pub(crate) mod slots;

@@ -34,8 +34,8 @@
 //! 1,024 commands instead of 512.
 //!
 //! The first two waits in the table serve to make requests larger. A single client does not wait, except behind the
-//! acks of its own leases. With several groups, the other groups' requests already keep the nodes busy, so a small
-//! second request would add cost without adding throughput.
+//! request that acknowledges the elements it has popped. With several groups, the other groups' requests already keep
+//! the nodes busy, so a small second request would add cost without adding throughput.
 //!
 //! The limits in the last two rows apply to all lanes together, so a slow group can use them up. A lane with no request
 //! in flight therefore sends one anyway, once every request in flight is at least 200 ms old. Without this rule, a long
@@ -56,7 +56,7 @@
 //! clients that use that group. There are two exceptions:
 //!
 //! - Pipelines that need several groups share their requests, so each also waits for the slowest group of the other
-//!   clients' pipelines.
+//!   clients' pipelines. If that group fails, the commands that the router has not sent yet fail too.
 //! - All groups share a queue's limits. If a slow group has used up those on the requests in flight, the healthy groups
 //!   send one request at a time. If its waiting commands fill the queue, their commands get `TRYAGAIN`. Once a group is
 //!   known to have no leader, its new commands use the queue `Repeats`, and no longer delay ordinary commands.

@@ -102,8 +102,8 @@ pub(super) struct RequestState {
     pub(super) closed_loop: ClosedLoopDetector,
     /// The commands that the store postponed because the last request ran out of space or time.
     ///
-    /// They are sent again once the client has read the earlier replies. A publisher's request also
-    /// waits here while the event loop has a large backlog of pub/sub messages.
+    /// They are sent again once their fence has ended and the client has read the earlier replies. A new request also
+    /// waits here during a drain, and a publisher's request during a backlog of pub/sub messages.
     pub(super) retry: Option<StoreRequest>,
     /// Whether the last request only reads, so that it may be repeated.
     pub(super) only_reads: bool,

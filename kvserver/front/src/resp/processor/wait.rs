@@ -11,8 +11,8 @@
 //! node. So `MasterSwitch`, `Naming`, `ClusterQuery` and `ClientPause` occur only at a node. After
 //! each wait, the command is checked again from the start.
 //!
-//! A reset of the connection drops a command that has not been sent, and otherwise loses only its reply. The last
-//! column is about an *orderly close* (a FIN).
+//! Once the event loop has seen a reset, it drops every command that has not joined a batch. A command in a batch loses
+//! only its reply. The last column is about an *orderly close* (a FIN).
 //!
 //! | reason | the write waits until | after an orderly close |
 //! |---|---|---|
@@ -49,14 +49,14 @@
 //! | while its group has too many unacknowledged pops: 65,536, or about 80 MiB (about 64 MiB for a pop above 64 KiB) | some are acknowledged or expire, or its time-out |
 //! | during a `CLIENT PAUSE` at a node that began after the command passed its checks. Otherwise it waits in `ClientPause`, like any write | the pause ends. Its time-out applies only if it has made an attempt and has found no data |
 //! | for 1.5 s after its node stops being the Sentinel master | that time has passed, or its time-out |
-//! | for 100 ms after a failed attempt, at a gateway | a repeated attempt succeeds, even past its time-out, or fails for a reason other than a missing or busy leader. An unknown result is retried only for a command whose elements are redelivered |
+//! | between failed attempts at a gateway, for 100 ms each time | a repeated attempt succeeds, even past its time-out, or fails for a reason other than a missing or busy leader. An unknown result is retried only for a command whose elements are redelivered |
 //!
 //! `CLIENT UNBLOCK` ends each of these. A command that has slept until its time-out checks its keys once more, and
 //! still pops if they have data.
 //!
 //! At a gateway that has no ACL yet, a blocking command or a subscription repeats its read of the ACL (`Users`) while
-//! that finds no leader. After an orderly close, it gets the read's error. The command is not blocked yet, so neither
-//! its time-out nor `CLIENT UNBLOCK` applies.
+//! that finds no leader. After an orderly close, a blocking command gets the read's error, and a subscription closes
+//! the connection. The command is not blocked yet, so neither its time-out nor `CLIENT UNBLOCK` applies.
 //!
 //! After an orderly close, a blocking command that has slept, or would have to sleep, closes the connection. That drops
 //! the commands behind it. A command that has not slept yet still makes its first attempt, and pops if that finds data,
@@ -69,7 +69,9 @@
 //! key while key expiry is paused. That pause begins once a slow command has stalled writes for 2 s, and ends when
 //! writes have run without delay for 0.5 s, or about 5 s after the stall. The leader also sends reads back after an
 //! outage, if any key has an absolute expiry time, until the new leader's first timestamp is applied. A read also waits
-//! for a write to its keys that has been uncommitted for 0.9 s, for up to 3 s in each attempt.
+//! for a write to its keys that has been uncommitted for 0.9 s, normally until its deadline. And a read is repeated,
+//! with its deadline clock stopped, while the node that receives it has no memory for its reply of 64 KiB or more. If a
+//! read gets `TRYAGAIN` or `CLUSTERDOWN`, so does the write behind it.
 //!
 //! The following waits also apply to other commands, and delay a write that is pipelined behind one of them. [`Reason`]
 //! says what ends each one.
@@ -107,8 +109,8 @@ pub(super) enum Activity {
     /// It processes commands, or waits for input.
     Running,
     Waiting(Wait),
-    /// Its request is at the store, which always returns a result. The request cannot be called back, even if the
-    /// client disconnects.
+    /// Its request is at the store, which always returns a result, or is still held at the connection. A request at the
+    /// store cannot be called back, even if the client disconnects.
     InFlight(InFlight),
 }
 
@@ -146,7 +148,7 @@ pub(super) enum Reason {
     /// wait ends early if the held messages exceed 1 MiB, and times out after 1 s.
     Announcement(Version),
     /// This node is about to stop being the Sentinels' master, and the client's library would send the write again to
-    /// the next one. It lasts 400 ms, unless the client disconnects.
+    /// the next one. It ends 400 ms after the switch began, or when the client disconnects.
     MasterSwitch,
     /// The command would remove or see elements that this client has just added, so the clients that are blocked on
     /// those keys go first. It ends when they have made their attempts at all nodes, and times out after 0.5 s. A
@@ -170,11 +172,12 @@ pub(super) enum Reason {
     KeyEviction,
     /// For client-side caching, this node must first receive the invalidations of all earlier
     /// writes. The wait ends when the node has caught up. It times out within 1 s, which may
-    /// invalidate all caches. For a fence after a write, the reply waits instead of the command.
+    /// invalidate all caches. For a fence after a write, the reply waits instead of the command, and so do the
+    /// postponed commands of its pipeline.
     Fence(FencePoint),
-    /// A subscription, or a subscriber's `PING`, needs this node to have caught up. A failed attempt is repeated
-    /// without limit, unless the client has disconnected or has waited for 2 s at a node that has no leader, lags or is
-    /// cut off from a group.
+    /// A subscription, or a subscriber's `PING`, needs this node to have caught up. An attempt that fails, or has no
+    /// result after 2.5 s, is repeated without limit. The connection is closed instead if the client has disconnected,
+    /// or has waited for 2 s at a node that has no leader, lags or is cut off from a group.
     CatchUp,
     /// A command about all clients waits for the replies of the other nodes, and times out after 1 s.
     ClusterQuery,
@@ -190,7 +193,10 @@ pub(super) enum Reason {
     Data,
     /// The reply to `CLIENT KILL` waits until the killed clients have no request in flight, and times out after 10 s.
     Kills,
-    /// Another thread or node makes the reply, as for `SAVE` and `SYNC`. It ends with the last piece of that reply.
+    /// Another thread or node makes the reply, as for `SAVE` and `SYNC`. It ends with the last piece of that reply, and
+    /// a node sets no time limit. A node executes the commands that one gateway forwards one at a time, except for
+    /// `CLIENT UNPAUSE`, so they also wait for each other. The gateway retries a failed call until its `--wait` has
+    /// passed.
     BackgroundReply,
 }
 

@@ -5,8 +5,9 @@
 //! afterwards, because it would overwrite the newer one. But a closed side alone proves nothing, since a script may
 //! send its commands, close its side, and read the replies. So the rule is:
 //!
-//! **A write that has waited for [`LATE_AFTER`] (2 s) is sent only if its client is still connected.** Otherwise it
-//! gets `TRYAGAIN`. This *lateness threshold* is not a time-out: a connected client gets no error from it.
+//! **If a connection has made no progress for [`LATE_AFTER`] (2 s), its write is sent only if its client is still
+//! connected.** Otherwise it gets `TRYAGAIN`. This *lateness threshold* is not a time-out: a connected client gets no
+//! error from it.
 //!
 //! The threshold is applied twice. This module applies it to the time before the write joins a
 //! batch. The store's request sender applies it to the time since then: it does not send a late
@@ -15,11 +16,11 @@
 //! leader's queue, and still be executed. Time behind earlier commands, on the network and in the log comes on top.
 //!
 //! Here the time is measured for the connection, not for each write: a connection becomes *late* when none of its
-//! commands is parsed or executed for 2 s. So a long pipeline that makes steady progress is never late, however long
-//! its last write has been in the socket. If its client has left, only a TCP reset stops it, and none comes after a
-//! half-close or with `CLIENT REPLY OFF`. Time in which the node waits for the client to send input or to read replies
-//! does not count. A connection is also late just after a pause of this process, because its input may have arrived at
-//! any time during the pause.
+//! commands is parsed or executed for 2 s. The return of a postponed command is not progress. A long pipeline that
+//! makes steady progress is never late, however long its last write has been in the socket. If its client has left,
+//! only a TCP reset stops it, and none comes after a half-close or with `CLIENT REPLY OFF`. Time in which the node
+//! waits for the client to send input or to read replies does not count. A connection is also late just after a pause
+//! of this process, because its input may have arrived at any time during the pause.
 //!
 //! The wait for a new connection to be accepted counts too. Its exact length is unknown, so input that is already there
 //! when an event loop takes the connection counts as waiting since the kernel's accept queue was last empty. The
@@ -43,21 +44,22 @@
 //! reserves a part of that limit for one connection, and memory is *free* if that reservation fits into the limit. An
 //! event loop grants permits in the order of their requests, except that others may overtake a large write while
 //! another one waits for key eviction. [`processor`](crate::resp::processor)'s module `wait` defines when key eviction
-//! is *behind*.
+//! is *behind*. A large write then needs one permit for all its arguments, because it stays in memory until eviction
+//! catches up. If its client closes its side, it asks for an ordinary permit instead.
 //!
 //! | the command waits | until |
 //! |---|---|
 //! | for a new connection to be accepted, while the node starts | the node has recovered its log and started its replicas. It binds its port before that, so the kernel queues the connection; there is no time limit |
 //! | for a new connection to be accepted, while a gateway with socket activation restarts | the next gateway has started; there is no time limit |
-//! | for a new connection to be accepted, if the port requires a password and has 128 connections more than its client limit | another connection closes. Without a password, the new connection is refused instead |
+//! | for a new connection to be accepted, if the port requires a password and has 128 connections more than its client limit | another connection closes, which is checked every 100 ms. The node closes the oldest unauthenticated ones. Without a password, the new connection is refused instead |
 //! | for a new connection to be accepted, if the process has no free file descriptor | one is free, which is checked every 100 ms |
 //! | for a new connection's protocol detection and TLS handshake | they complete; an unfinished handshake closes the connection after 10 s. An event loop spends about 2 ms per round on handshakes, and commands that arrive with the client's last handshake message share that wait |
 //! | for the rest of its bytes, or for the `EXEC` of its transaction | the client sends them; if it disconnects first, nothing is executed |
-//! | in the socket, for a memory [permit](super::permits), if an argument has at least 64 KiB, or if memory is scarce and at least 16 KiB are unread | memory is free, or no other connection of its event loop holds a permit. If the holders make no progress for 2.5 s, and none of them is waiting for the store, the command proceeds without a permit |
-//! | for a memory permit, if it is a write of at least 64 KiB, key eviction is behind, and no other large write of its event loop waits for key eviction | memory is free, no other connection of its event loop holds a permit, the holders stall for 2.5 s as above, or the client closes its side |
+//! | in the socket, for a memory [permit](super::permits), if an argument has at least 64 KiB, or if memory is scarce and at least 16 KiB are unread | memory is free, or no other connection of its event loop holds a permit. If no permit is granted or released for 2.5 s, and no holder is waiting for the store, the command proceeds without a permit |
+//! | for a memory permit, if it is a write of at least 64 KiB, key eviction is behind, and no other large write of its event loop waits for key eviction | memory is free, no other connection of its event loop holds a permit, no permit changes hands for 2.5 s as above, or the client closes its side |
 //! | for a memory permit, if it is a write of at least 64 KiB, key eviction is behind, and another large write of its event loop already waits for key eviction | memory is free, or the client closes its side; there is no time limit. Once no large write waits for key eviction, the previous row applies |
 //! | behind an earlier read whose large reply needs a permit | that read has its permit, and has been repeated |
-//! | for its client to read earlier replies, once the socket's send buffer is full | the client reads, or `write_timeout` closes the connection. By default there is no time limit, but a reply with a leased element may stall for only 5 s |
+//! | for its client to read earlier replies, once the socket's send buffer is full | the client reads, or the library option `RespOptions::write_timeout` closes the connection. By default there is no time limit, but a reply with a leased element may stall for only 5 s |
 //! | for the event loop, which is serving other connections or has ended this one's time slice | the next round of the event loop |
 //! | while this process is paused, as in a suspended virtual machine | the process resumes; there is no time limit |
 //! | for a drain | 0.5 s have passed, about 5 MiB more are unparsed, the client's close is seen, or memory becomes scarce. Scarcity does not end a drain that a write has begun after a process pause or a blocking command |
