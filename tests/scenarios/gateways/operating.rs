@@ -141,8 +141,11 @@ fn a_pause_can_be_ended_through_a_gateway_while_it_holds_a_forwarded_command() {
     execute(&mut admin, "CLIENT PAUSE 600000");
     agent.send_packed_command(b"PUBSUB NUMPAT\r\n").unwrap();
     std::thread::sleep(std::time::Duration::from_millis(300));
+    // If this pause waited for the first one, it would begin after both had been ended.
+    execute(&mut admin, "CLIENT PAUSE 600000");
     execute(&mut admin, "CLIENT UNPAUSE");
     assert_eq!(agent.recv_response(), Ok(redis::Value::Int(0)));
+    execute(&mut agent, "SET k v");
 }
 
 #[virtual_time::test]

@@ -162,6 +162,7 @@ impl CommandProcessor {
     pub(super) fn feed_parsed(&mut self, login: Login, protocol: Protocol, arguments: Arguments) {
         self.state.set_login(Some(login));
         self.state.protocol = protocol;
+        self.state.is_forwarded = true;
         self.pending = Some(Pending::look_up(arguments));
     }
 

@@ -202,6 +202,8 @@ pub(crate) struct ClientState {
     pub(in crate::resp) password_check: Option<Arc<PasswordCheck>>,
     /// Whether the last blocking command found data immediately.
     pub(crate) expects_data: bool,
+    /// Whether this client only executes one command that a gateway has forwarded.
+    pub(crate) is_forwarded: bool,
     /// Whether the connection is closed once the replies so far are sent.
     pub(crate) is_closing: bool,
     /// The store's limits, and how often its settings had changed when they were read.
@@ -256,6 +258,7 @@ impl ClientState {
             cluster_query: None,
             password_check: None,
             expects_data: false,
+            is_forwarded: false,
             is_closing: false,
             settings_changes,
             limits: front.store.size_limits(),

@@ -53,8 +53,9 @@ pub struct GatewayLink {
     /// The queue of the thread that executes the gateway's cluster-wide commands. The first such command starts that
     /// thread.
     command_queue: Mutex<Option<Sender<QueuedCommand>>>,
-    /// The same for `CLIENT UNPAUSE`, which must not wait behind a command that the pause holds.
-    unpause_queue: Mutex<Option<Sender<QueuedCommand>>>,
+    /// The same for `CLIENT UNPAUSE`, which must not wait behind a command that the pause holds, and for
+    /// `CLIENT PAUSE`, which it must not overtake.
+    pause_queue: Mutex<Option<Sender<QueuedCommand>>>,
 }
 
 impl GatewayLink {
@@ -78,7 +79,7 @@ impl GatewayLink {
     ) -> Arc<Self> {
         let (name, proof) = claim.name_and_proof();
         let name = name.to_owned();
-        let (presence, command_queue, unpause_queue) = Default::default();
+        let (presence, command_queue, pause_queue) = Default::default();
         Arc::new(Self {
             front,
             name,
@@ -87,7 +88,7 @@ impl GatewayLink {
             confirmation,
             presence,
             command_queue,
-            unpause_queue,
+            pause_queue,
         })
     }
 
@@ -227,7 +228,7 @@ impl GatewayLink {
             return;
         }
         let queue = match front_end_command_of(&command.words) {
-            Some("client|unpause") => &self.unpause_queue,
+            Some("client|pause" | "client|unpause") => &self.pause_queue,
             Some(name) if FORWARDED_COMMANDS.contains(&name) => &self.command_queue,
             _ => return,
         };

@@ -15,7 +15,8 @@ const SHEBANG_BYTES_MAX: usize = 256;
 
 /// If `CLIENT PAUSE` blocks the command, returns when the pause ends. Logging in and
 /// `CLIENT UNPAUSE` are exempt, so that an operator can always end the pause. Clients of the
-/// Sentinel port are exempt too.
+/// Sentinel port are exempt too, and so is a gateway's `CLIENT PAUSE`, because its `CLIENT UNPAUSE` would wait behind
+/// it.
 pub(super) fn holds_until(
     front: &FrontEnd,
     state: &ClientState,
@@ -23,8 +24,10 @@ pub(super) fn holds_until(
 ) -> Option<Instant> {
     let until = front.pause.holds_until(|| is_write(state, command))?;
     let row = command.row;
-    let is_exempt =
-        row.has(Flag::NoAuth) || row.name == "client|unpause" || state.client.is_at_sentinel();
+    let is_exempt = row.has(Flag::NoAuth)
+        || row.name == "client|unpause"
+        || (row.name == "client|pause" && state.is_forwarded)
+        || state.client.is_at_sentinel();
     (!is_exempt).then_some(until)
 }
 
@@ -76,10 +79,11 @@ fn may_write(command: &Command, arguments: &[Bytes]) -> bool {
 /// Whether the script's shebang line (`#!lua flags=…`) contains the word `no-writes`.
 ///
 /// This does not check that the word is inside `flags=`. Anywhere else in that line, it makes the
-/// script invalid, so the script cannot write in that case either.
+/// script invalid, so the script cannot write in that case either. A line with a zero byte does not count,
+/// because the interpreter ignores what follows that byte.
 fn has_no_writes_flag(script: &[u8]) -> bool {
     let line_len = script.iter().take(SHEBANG_BYTES_MAX).position(|byte| *byte == b'\n');
     let line = &script[..line_len.unwrap_or(0)];
     let mut words = line.split(|byte| b"=,".contains(byte) || byte.is_ascii_whitespace());
-    line.starts_with(b"#!") && words.any(|word| word == b"no-writes")
+    line.starts_with(b"#!") && !line.contains(&0) && words.any(|word| word == b"no-writes")
 }

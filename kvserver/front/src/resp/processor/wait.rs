@@ -194,9 +194,9 @@ pub(super) enum Reason {
     /// The reply to `CLIENT KILL` waits until the killed clients have no request in flight, and times out after 10 s.
     Kills,
     /// Another thread or node makes the reply, as for `SAVE` and `SYNC`. It ends with the last piece of that reply, and
-    /// a node sets no time limit. A node executes the commands that one gateway forwards one at a time, except for
-    /// `CLIENT UNPAUSE`, so they also wait for each other. The gateway retries a failed call until its `--wait` has
-    /// passed.
+    /// a node sets no time limit. A node executes the commands that one gateway forwards one at a time, so they also
+    /// wait for each other. `CLIENT PAUSE` and `CLIENT UNPAUSE` have a queue of their own. The gateway retries a failed
+    /// call until its `--wait` has passed.
     BackgroundReply,
 }
 

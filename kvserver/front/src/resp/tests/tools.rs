@@ -216,6 +216,11 @@ fn a_pause_of_writes_holds_a_script_unless_its_first_line_forbids_writes() {
 
     client.send(r##"EVAL "#!lua\nreturn 1 -- flags=no-writes" 0"##);
     port.wait_for_info("blocked_clients", |count| count == 1);
+
+    // The interpreter ignores the rest of the line after a zero byte.
+    let mut other = Client::of(&port);
+    other.send(r##"EVAL "#!lua\x00 flags=no-writes\nreturn redis.call('set', 'k', 1)" 0"##);
+    port.wait_for_info("blocked_clients", |count| count == 2);
 }
 
 #[virtual_time::test]
