@@ -179,22 +179,25 @@ impl Exchange {
         }
     }
 
-    /// Answers the queued cluster queries whose deadlines have not passed. Identical queries share
-    /// one result, unless they have side effects. That saves work when many queue workers start
-    /// together and all send the same query.
+    /// Answers the queued cluster queries whose deadlines have not passed. Those with side effects are executed in
+    /// order of arrival. Of the others, identical queries share one result, which saves work when many queue workers
+    /// start together and all send the same query.
     fn answer(&self, first: Asked) {
         let later = self.unanswered.try_iter().take(self.unanswered.len());
         let mut waiting: BTreeMap<Vec<Question>, Vec<_>> = BTreeMap::new();
         for Asked { questions, reply, deadline } in std::iter::once(first).chain(later) {
-            waiting.entry(questions).or_default().push((reply, deadline));
+            if !questions.iter().any(Question::has_effect) {
+                waiting.entry(questions).or_default().push((reply, deadline));
+            } else if Instant::now() < deadline {
+                reply.complete(codec::encode(&self.find(&questions)).ok());
+            }
         }
 
         for (questions, askers) in waiting {
-            let has_effect = questions.iter().any(Question::has_effect);
             let mut found = None;
             for (reply, _) in askers.into_iter().filter(|(_, deadline)| Instant::now() < *deadline)
             {
-                if has_effect || found.is_none() {
+                if found.is_none() {
                     found = codec::encode(&self.find(&questions)).ok();
                 }
                 reply.complete(found.clone());

@@ -13,6 +13,7 @@ use super::*;
 use crate::heartbeat::Heartbeat;
 use crate::resp::server_state::announcer::{Announcer, Counting, Outcome, PEER_TIMEOUT};
 use crate::resp::server_state::awaited::BARRIER_MAX;
+use crate::resp::server_state::question::Question;
 use crate::resp::server_state::tallies::{Announcement, LIFETIME, Subject, Tallies};
 
 type Call = (Method, Vec<u8>, Completion);
@@ -296,6 +297,28 @@ fn a_subscriber_is_withdrawn_when_its_program_comes_to_ask_several_masters() {
         announcer.set_widest(widest);
         announce_all(&announcer, &tallies, Instant::now());
         assert_eq!(tallies.subscribers(7), expected);
+    }
+}
+
+#[virtual_time::test]
+fn a_node_executes_queued_pauses_and_their_ends_in_order_of_arrival() {
+    let pause = Question::Pause { time: Duration::from_secs(600), holds_reads: false };
+    for (questions, is_paused) in
+        [([Question::Unpause, pause.clone()], true), ([pause, Question::Unpause], false)]
+    {
+        let front = FrontEnd::new(Arc::new(TestStore::default()) as _, RespOptions::default());
+        let service = Exchange::new(PeerId(1), Arc::clone(&front));
+        let (replied, replies) = crossbeam_channel::unbounded();
+        for question in questions {
+            let args = oarlock_rpc::codec::encode(&vec![question]).unwrap();
+            let replied = replied.clone();
+            let done = Completion::new(move |reply| replied.send(reply.is_some()).unwrap());
+            service.handle("Clients.Survey", &args, done).unwrap();
+        }
+
+        let _thread = service.start(&Heartbeat::new(Default::default)).unwrap();
+        assert_eq!([replies.recv(), replies.recv()], [Ok(true), Ok(true)]);
+        assert_eq!(front.is_paused(), is_paused);
     }
 }
 
