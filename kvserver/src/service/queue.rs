@@ -32,8 +32,8 @@
 //!   refuses commands until another peer leads or that condition ends. The first leader of a new cluster refuses them
 //!   until the bootstrap is complete.
 //! - The write would be the first timestamped entry of its group, and the leader has received no clock reading from
-//!   another node for about 2 s. During those 2 s the write waits in the queue. Group 1 is an exception: its leader
-//!   then uses its own clock instead of rejecting the write.
+//!   another node for about 2 s. Until then, the write waits in the queue (`Wait::Clock`). Group 1 is an exception: its
+//!   leader then uses its own clock instead of rejecting the write.
 //! - The request needs a feature level that group 1 already has, and that this group is about to reach. Or the sender
 //!   has omitted request metadata, because it assumed a lower level than this group has.
 //!

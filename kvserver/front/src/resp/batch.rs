@@ -43,12 +43,12 @@
 //! Groups that reply promptly exceed the limits by one request in total, and each slow group by one more. A command
 //! that is larger than 16 MiB never passes a slow group in this way.
 //!
-//! While more than 64 MiB are queued, a new command gets `TRYAGAIN` instead of waiting. A command
-//! stays in its batch if its client disconnects, even by a reset. The time in the queue counts towards the 2 s after
-//! which a write is *late*: the store's sender then returns the write unsent, so that the front end
-//! can check that its client is still connected. A request's 2 s start when its oldest command was queued, so a younger
-//! command can return early, and is then resent even if its client has closed. The time in the queue does not count
-//! towards the request's deadline.
+//! While a queue holds more than 64 MiB, a new or postponed command for it gets `TRYAGAIN` instead of waiting. A
+//! command stays in its batch if its client disconnects, even by a reset. The time in the queue counts towards the 2 s
+//! after which a write is *late*: the store's sender then returns the write unsent, so that the front end can check
+//! that its client is still connected. A request's 2 s start when its oldest command was queued, so a younger command
+//! can return early, and is then resent even if its client has closed. The time in the queue does not count towards the
+//! request's deadline.
 //!
 //! # Failures
 //!

@@ -7,8 +7,8 @@ use super::ClientSocket;
 
 #[derive(Default)]
 pub(in crate::resp) struct Lateness {
-    /// When a command was last parsed or executed, or since when a new connection's first input may have waited. `None`
-    /// while the connection waits for its client to send or read.
+    /// When a command was last parsed or a request was partly executed, or since when a new connection's first input
+    /// may have waited. `None` while the connection waits for its client to send or read.
     pub(in crate::resp) waits_since: Option<Instant>,
     /// Whether commands have waited for longer than `LATE_AFTER` (2 s), and the node has not
     /// verified since then that the client is still connected. It is also cleared once no delayed

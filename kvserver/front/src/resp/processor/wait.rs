@@ -1,9 +1,11 @@
 //! The states of a connection: why its next command cannot run yet, and what ends that wait.
 //!
-//! A connection is always in one [`Activity`]. [`Reason`] lists every wait that a parsed command can have before it is
-//! sent to the store or after its result has arrived. A wait ends when what it waits for has happened, at its deadline,
-//! or [with its client](Reason::ends_with_client). It also ends when the node closes the connection, and then its
-//! command is dropped. The module `suspension` makes these transitions.
+//! A connection is always in one [`Activity`]. [`Reason`] lists every wait that a parsed command can have before it
+//! joins a request or after its result has arrived. A request may then wait for a drain or a pub/sub backlog
+//! (`serving::late_writes`), and postponed writes wait for earlier portions of their pipeline (`pipeline`). A wait ends
+//! when what it waits for has happened, at its deadline, or [with its client](Reason::ends_with_client). It also ends
+//! when the node closes the connection, and then its command is dropped. The module `suspension` makes these
+//! transitions.
 //!
 //! # The waits of a write
 //!
@@ -11,8 +13,8 @@
 //! node. So `MasterSwitch`, `Naming`, `ClusterQuery` and `ClientPause` occur only at a node. After
 //! each wait, the command is checked again from the start.
 //!
-//! Once the event loop has seen a reset, it drops every command that has not joined a batch. A command in a batch loses
-//! only its reply. The last column is about an *orderly close* (a FIN).
+//! Once the event loop has seen a reset, it drops every command that has not joined a batch. A command in a batch is
+//! still sent, but is dropped if it returns as postponed. The last column is about an *orderly close* (a FIN).
 //!
 //! | reason | the write waits until | after an orderly close |
 //! |---|---|---|
@@ -69,9 +71,9 @@
 //! key while key expiry is paused. That pause begins once a slow command has stalled writes for 2 s, and ends when
 //! writes have run without delay for 0.5 s, or about 5 s after the stall. The leader also sends reads back after an
 //! outage, if any key has an absolute expiry time, until the new leader's first timestamp is applied. A read also waits
-//! for a write to its keys that has been uncommitted for 0.9 s, normally until its deadline. And a read is repeated,
-//! with its deadline clock stopped, while the node that receives it has no memory for its reply of 64 KiB or more. If a
-//! read gets `TRYAGAIN` or `CLUSTERDOWN`, so does the write behind it.
+//! for a write to its keys that has been uncommitted for 0.9 s, until that write commits or the read's deadline passes.
+//! And a read is repeated, with its deadline clock stopped, while the node that receives it has no memory for its reply
+//! of 64 KiB or more. If a read gets `TRYAGAIN` or `CLUSTERDOWN`, so does the write behind it.
 //!
 //! The following waits also apply to other commands, and delay a write that is pipelined behind one of them. [`Reason`]
 //! says what ends each one.
@@ -80,7 +82,7 @@
 //! |---|---|---|
 //! | `Users` | gives a password (`AUTH`, `HELLO`), shows users, or is `MONITOR` or `SYNC`. These read the ACL from the leader even if the local copy seems current. A gateway skips the read for its own current or previous password, and for the clients' password | continues |
 //! | `PasswordCheck`, only at a gateway | gives a password for the gateway's user, other than the gateway's current one (1 s at most) | continues |
-//! | `Fence` | is a tracked read (250 ms at most), `CLIENT TRACKING`, or a tracking client's `PING` or `INFO` (1 s at most) | continues |
+//! | `Fence` | is a tracked read (250 ms at most), a write whose reply waits for invalidations, `CLIENT TRACKING`, or a tracking client's `PING` or `INFO` (1 s at most) | continues |
 //! | `CatchUp` | is a subscription or a subscriber's `PING`, and waits for this process's change feed | is dropped if the current attempt fails or takes more than 2.5 s, and otherwise continues |
 //! | `ClusterQuery` | is about all clients, such as `CLIENT LIST` | continues |
 //! | `Naming` | is a Sentinel command | continues |
@@ -177,7 +179,8 @@ pub(super) enum Reason {
     Fence(FencePoint),
     /// A subscription, or a subscriber's `PING`, needs this node to have caught up. An attempt that fails, or has no
     /// result after 2.5 s, is repeated without limit. The connection is closed instead if the client has disconnected,
-    /// or has waited for 2 s at a node that has no leader, lags or is cut off from a group.
+    /// or has waited for 2 s at a node that has no leader, lags or is cut off from a group. In the second case it stays
+    /// open if a write of its pipeline may have been executed, because the client would repeat that write.
     CatchUp,
     /// A command about all clients waits for the replies of the other nodes, and times out after 1 s.
     ClusterQuery,
@@ -188,8 +191,8 @@ pub(super) enum Reason {
     Naming,
     /// A blocking command sleeps between its attempts. It wakes when one of its keys is written, at `CLIENT UNBLOCK`,
     /// at its time-out, or when a stream entry can be claimed. It also sleeps during `CLIENT PAUSE`, and for 1.5 s
-    /// after a switch of the master, unless its client has closed. A pop also sleeps while its group has too many
-    /// unacknowledged pops.
+    /// after a switch of the master. After an orderly close, a command that has not slept skips both waits. A pop also
+    /// sleeps while its group has too many unacknowledged pops.
     Data,
     /// The reply to `CLIENT KILL` waits until the killed clients have no request in flight, and times out after 10 s.
     Kills,

@@ -15,12 +15,13 @@
 //! wait for 2 s before it is parsed, 2 s more before it joins a batch, 2 s between batch and sender, and 1 s in the
 //! leader's queue, and still be executed. Time behind earlier commands, on the network and in the log comes on top.
 //!
-//! Here the time is measured for the connection, not for each write: a connection becomes *late* when none of its
-//! commands is parsed or executed for 2 s. The return of a postponed command is not progress. A long pipeline that
-//! makes steady progress is never late, however long its last write has been in the socket. If its client has left,
-//! only a TCP reset stops it, and none comes after a half-close or with `CLIENT REPLY OFF`. Time in which the node
-//! waits for the client to send input or to read replies does not count. A connection is also late just after a pause
-//! of this process, because its input may have arrived at any time during the pause.
+//! Here the time is measured for the connection, not for each write: a connection becomes *late* when it makes no
+//! progress for 2 s. *Progress* means that a command is parsed, or that the store executes part of a request and
+//! postpones the rest. A long pipeline that makes steady progress is never late, however long its last write has been
+//! in the socket. If its client has left, only a TCP reset stops it, and none comes after a half-close or with
+//! `CLIENT REPLY OFF`. Time in which the node waits for the client to send input or to read replies does not count. A
+//! connection is also late just after a pause of this process, because its input may have arrived at any time during
+//! the pause.
 //!
 //! The wait for a new connection to be accepted counts too. Its exact length is unknown, so input that is already there
 //! when an event loop takes the connection counts as waiting since the kernel's accept queue was last empty. The
@@ -59,13 +60,13 @@
 //! | for a memory permit, if it is a write of at least 64 KiB, key eviction is behind, and no other large write of its event loop waits for key eviction | memory is free, no other connection of its event loop holds a permit, no permit changes hands for 2.5 s as above, or the client closes its side |
 //! | for a memory permit, if it is a write of at least 64 KiB, key eviction is behind, and another large write of its event loop already waits for key eviction | memory is free, or the client closes its side; there is no time limit. Once no large write waits for key eviction, the previous row applies |
 //! | behind an earlier read whose large reply needs a permit | that read has its permit, and has been repeated |
-//! | for its client to read earlier replies, once the socket's send buffer is full | the client reads, or the library option `RespOptions::write_timeout` closes the connection. By default there is no time limit, but a reply with a leased element may stall for only 5 s |
-//! | for the event loop, which is serving other connections or has ended this one's time slice | the next round of the event loop |
+//! | for its client to read earlier replies, once the socket's send buffer is full | the client reads, or the library option `RespOptions::write_timeout` closes the connection. By default there is no time limit, but if a reply with a leased element stalls for 5 s, the connection is closed and the element returns to its key |
+//! | for the event loop, which is serving other connections or has ended this one's time slice (1 ms of work, or 1 MiB of replies) | the next round of the event loop |
 //! | while this process is paused, as in a suspended virtual machine | the process resumes; there is no time limit |
 //! | for a drain | 0.5 s have passed, about 5 MiB more are unparsed, the client's close is seen, or memory becomes scarce. Scarcity does not end a drain that a write has begun after a process pause or a blocking command |
 //! | for its event loop to distribute earlier pub/sub messages, if it or another command of its connection's request is `PUBLISH` or `SPUBLISH` | the undistributed messages take at most 8 MiB, and at most 1/32 of the clients' memory. A subscriber that reads too slowly is disconnected, and delays no publisher |
 //!
-//! A bulk load does not wait for its client to read. Its commands continue while the unsent replies are at most about
+//! As in a bulk load, a connection does not wait for its client to read while the unsent replies are at most about
 //! half as large as their commands, and take less than half of the clients' memory.
 //!
 //! A complete request is checked once more before it joins a batch. If it has at least 2 KiB, and together with other
