@@ -149,6 +149,25 @@ fn a_pause_can_be_ended_through_a_gateway_while_it_holds_a_forwarded_command() {
 }
 
 #[virtual_time::test]
+fn a_pause_of_writes_does_not_extend_the_pause_of_reads() {
+    let nodes = Nodes::start();
+    let gateway = Gateway::to(&nodes, "");
+    let [mut admin, mut writer] = [(); 2].map(|()| gateway.redis());
+    let readers = [nodes.redis(1), nodes.redis(2), nodes.redis(3), gateway.redis()];
+
+    execute(&mut admin, "CLIENT PAUSE 1000 ALL");
+    execute(&mut admin, "CLIENT PAUSE 600000 WRITE");
+    writer.send_packed_command(b"SET k v\r\n").unwrap();
+    std::thread::sleep(std::time::Duration::from_millis(1500));
+    for mut reader in readers {
+        assert_eq!(reader.exists("k"), Ok(false));
+    }
+
+    execute(&mut admin, "CLIENT UNPAUSE");
+    assert_eq!(writer.recv_response(), Ok(redis::Value::Okay));
+}
+
+#[virtual_time::test]
 fn a_pause_of_writes_lets_the_same_commands_pass_at_a_gateway_as_at_a_node() {
     for has_groups in [false, true] {
         let nodes = Nodes::start();

@@ -79,11 +79,12 @@ fn may_write(command: &Command, arguments: &[Bytes]) -> bool {
 /// Whether the script's shebang line (`#!lua flags=…`) contains the word `no-writes`.
 ///
 /// This does not check that the word is inside `flags=`. Anywhere else in that line, it makes the
-/// script invalid, so the script cannot write in that case either. A line with a zero byte does not count,
-/// because the interpreter ignores what follows that byte.
+/// script invalid, so the script cannot write in that case either. Like the interpreter, this
+/// ignores what follows a zero byte in that line.
 fn has_no_writes_flag(script: &[u8]) -> bool {
     let line_len = script.iter().take(SHEBANG_BYTES_MAX).position(|byte| *byte == b'\n');
     let line = &script[..line_len.unwrap_or(0)];
+    let line = line.split(|byte| *byte == 0).next().unwrap_or_default();
     let mut words = line.split(|byte| b"=,".contains(byte) || byte.is_ascii_whitespace());
-    line.starts_with(b"#!") && !line.contains(&0) && words.any(|word| word == b"no-writes")
+    line.starts_with(b"#!") && words.any(|word| word == b"no-writes")
 }

@@ -15,19 +15,19 @@ pub(in crate::resp) struct Pause {
 #[derive(Clone, Copy)]
 struct Span {
     end: Instant,
-    holds_reads: bool,
+    /// Until when reads are paused too. It is never later than `end`.
+    reads_end: Option<Instant>,
 }
 
 impl Pause {
-    /// Starts a pause. One that is already in progress is never shortened or relaxed.
+    /// Starts a pause. One that is already in progress is never shortened or relaxed, and a pause of writes does
+    /// not extend the time for which reads are paused.
     pub(super) fn begin(&self, time: Duration, holds_reads: bool) {
         let mut span = self.span.lock();
-        let mut new = Span { end: oarlock_sync::deadline_in(time), holds_reads };
-        if let Some(old) = span.filter(|old| Instant::now() < old.end) {
-            new.end = new.end.max(old.end);
-            new.holds_reads |= old.holds_reads;
-        }
-        *span = Some(new);
+        let requested_end = oarlock_sync::deadline_in(time);
+        let end = span.map_or(requested_end, |old| old.end.max(requested_end));
+        let reads_end = if holds_reads { Some(end) } else { span.and_then(|old| old.reads_end) };
+        *span = Some(Span { end, reads_end });
         self.is_set.store(true, Ordering::Release);
     }
 
@@ -41,8 +41,10 @@ impl Pause {
             return None;
         }
         let mut span = self.span.lock();
-        span.take_if(|it| it.end <= Instant::now());
+        let now = Instant::now();
+        span.take_if(|it| it.end <= now);
         self.is_set.store(span.is_some(), Ordering::Release);
-        span.filter(|it| it.holds_reads || writes()).map(|it| it.end)
+        let Span { end, reads_end } = (*span)?;
+        if writes() { Some(end) } else { reads_end.filter(|reads_end| now < *reads_end) }
     }
 }

@@ -213,6 +213,7 @@ fn a_pause_of_writes_holds_a_script_unless_its_first_line_forbids_writes() {
     let mut client = Client::of(&port);
     client.ask("CLIENT PAUSE 60000 WRITE");
     assert_eq!(client.ask(r##"EVAL "#!lua flags=allow-oom,no-writes\nreturn 1" 0"##), ":1");
+    assert_eq!(client.ask(r##"EVAL "#!lua flags=no-writes\x00 ignored\nreturn 2" 0"##), ":2");
 
     client.send(r##"EVAL "#!lua\nreturn 1 -- flags=no-writes" 0"##);
     port.wait_for_info("blocked_clients", |count| count == 1);
