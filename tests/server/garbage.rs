@@ -169,3 +169,15 @@ fn each_target_of_the_fuzzer_accepts_its_seeds() {
         }
     }
 }
+
+#[test]
+fn no_damaged_byte_of_a_small_snapshot_causes_a_panic() {
+    let target = oarlock_parsers::TARGETS.iter().find(|target| target.name == "state").unwrap();
+    let snapshot = (target.seeds)().into_iter().min_by_key(Vec::len).unwrap();
+    let is_rejected = |offset: &usize| {
+        let mut damaged = snapshot.clone();
+        damaged[*offset] ^= 0xff;
+        !(target.run)(&damaged)
+    };
+    assert_ne!((0..snapshot.len()).filter(is_rejected).count(), 0);
+}

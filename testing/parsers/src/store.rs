@@ -6,6 +6,7 @@ use std::time::Duration;
 use oarlock_keyspace::Protocol;
 use oarlock_kvserver::command::{Error, Value};
 use oarlock_kvserver::resp::{Done, Store};
+use oarlock_kvserver::sharding::Maintenance;
 use oarlock_kvserver::{
     Answers, ApplyResult, Batch, ClientId, ExecuteError, KvMachine, Level, NodeClock, NodeRole,
     NodeStatus, Now, Op, Request, Settings, Stamp,
@@ -58,6 +59,15 @@ impl Replica {
         let client = ClientId { born: 0, nonce: 1 };
         let request = Request { client, seq: self.index, acked_below: self.index, ops };
         Ok(self.apply(request)?.expect("the client sends its requests in order"))
+    }
+
+    /// Pauses expiry, as a leader does during a slow command.
+    pub(crate) fn pause_expiry(&mut self) {
+        let stall: Maintenance = Maintenance::Stall(self.stamp());
+        let entry = codec::encode(&stall).expect("the entry is short");
+        self.index += 1;
+        let result = self.machine.apply_entry_at(self.index, &entry.into());
+        assert!(result.is_ok() && self.machine.keyspace().is_expiry_paused());
     }
 
     pub(crate) fn read(&self, ops: &[Op]) -> Answers {

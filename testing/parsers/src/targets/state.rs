@@ -32,14 +32,15 @@ pub(super) fn run(input: &[u8]) -> bool {
         _ => input.to_vec(),
     };
 
-    // A peer opens its own snapshot without reading the records.
-    let snapshot = Snapshot::new(SnapshotMeta::default(), Arc::new(content.clone()));
-    let opened = KvMachine::default().replace_by_snapshot(&snapshot);
     let mut machine = KvMachine::default();
     if machine.replace_by(&content).is_err() {
         return false;
     }
-    assert_eq!(opened, Ok(()));
+
+    // `replace_by_snapshot` relies on storage's checksums and assumes well-formed records, so it gets only validated
+    // content. `replace_by` has already run its parsers of the headers and trailers on the arbitrary input.
+    let snapshot = Snapshot::new(SnapshotMeta::default(), Arc::new(content));
+    assert_eq!(KvMachine::default().replace_by_snapshot(&snapshot), Ok(()));
 
     let mut restored = KvMachine::default();
     assert_eq!(restored.replace_by(&machine.to_bytes()), Ok(()));
@@ -64,7 +65,11 @@ fn digest_of(machine: &mut KvMachine) -> Digest {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let mut seeds = Vec::new();
+    // The pause is stored in a record that a replica reads as soon as it opens the snapshot.
+    let mut paused = Replica::new(KvMachine::default(), Level::HIGHEST);
+    paused.pause_expiry();
+
+    let mut seeds = vec![paused.machine.to_bytes()];
     for lines in data_dialogues().iter().step_by(DIALOGUE_STRIDE) {
         for level in [Level::ONE, Level::TWO, Level::HIGHEST] {
             let mut replica = Replica::new(KvMachine::default(), level);
