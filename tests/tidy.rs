@@ -5,20 +5,17 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const FOLDERS: [&str; 17] = [
+const FOLDERS: [&str; 14] = [
     "src",
     "server",
-    "tools",
+    "cli",
     "sync",
     "rpc",
     "lab",
     "labrpc",
     "storage",
     "raft",
-    "lua",
-    "keyspace",
     "kvserver",
-    "shards",
     "mapreduce",
     "testing",
     "tests",
@@ -97,9 +94,9 @@ fn only_the_listed_files_contain_unsafe_code() {
         "storage/src/fs/mmap.rs",
         "storage/src/fs/writeback.rs",
         "mapreduce/src/engine/simd.rs",
-        "lua/build.rs",
-        "lua/src/vm",
-        "kvserver/front/src/resp/connection/unconfirmed.rs",
+        "kvserver/lua/build.rs",
+        "kvserver/lua/src/vm",
+        "kvserver/resp/src/resp/connection/unconfirmed.rs",
         "src/cmd/shared/process/activation.rs",
         "src/cmd/shared/process/allocator.rs",
         "testing/kernel/src/c_library",

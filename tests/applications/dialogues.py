@@ -1,4 +1,4 @@
-"""Writes commands and Redis's replies as lines that kvserver/front/src/resp/tests/recorded.rs replays. That file describes the format."""
+"""Writes commands and Redis's replies as lines that kvserver/resp/src/resp/tests/recorded.rs replays. That file describes the format."""
 
 from __future__ import annotations
 

@@ -7,8 +7,8 @@ the other's DUMP of them, and compares them again. It prints a shortened case fo
 
 With --record it starts only Redis, and writes the dialogues that `cargo test recorded` replays. Each run writes the same file:
 
-    tests/applications/differential.py --record kvserver/front/testdata/redis-dialogues.txt /usr/bin/redis-server
-    tests/applications/differential.py --record kvserver/front/testdata/redis-8-dialogues.txt redis-8.8/src/redis-server
+    tests/applications/differential.py --record kvserver/resp/testdata/redis-dialogues.txt /usr/bin/redis-server
+    tests/applications/differential.py --record kvserver/resp/testdata/redis-8-dialogues.txt redis-8.8/src/redis-server
 """
 
 import argparse

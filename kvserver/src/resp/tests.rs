@@ -1,6 +1,6 @@
 //! Front ends on real nodes, one of which lags behind the others.
 
-#[path = "../../front/src/resp/tests/line_client.rs"]
+#[path = "../../resp/src/resp/tests/line_client.rs"]
 mod line_client;
 
 use std::io::BufReader;

@@ -3,7 +3,7 @@
 //!
 //! A replica is *out of step* (`Freshness::Stalled`) if it is in quarantine because its digest differs from the
 //! majority's. It is also out of step if its commit index has been stuck behind its leader's for half a second
-//! (`raft/src/rules/state/stall.rs`). `shards/src/node/mod.rs` lists everything that a node reads from its own replica,
+//! (`raft/src/rules/state/stall.rs`). `kvserver/cluster/src/node/mod.rs` lists everything that a node reads from its own replica,
 //! and why each use is safe.
 
 use std::collections::VecDeque;

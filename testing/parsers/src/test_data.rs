@@ -40,7 +40,7 @@ pub(crate) fn text_of(path: &str) -> String {
 /// Short sequences of inline data commands, from the dialogues that were recorded from Redis.
 pub(crate) fn data_dialogues() -> Vec<Vec<String>> {
     let recording = ["redis-dialogues.txt", "redis-8-dialogues.txt"]
-        .map(|name| text_of(&format!("kvserver/front/testdata/{name}")))
+        .map(|name| text_of(&format!("kvserver/resp/testdata/{name}")))
         .concat();
     // The recording repeats each section in RESP3. Skip those copies.
     let lines = recording.split("\n[").filter(|it| it.starts_with("RESP2]")).flat_map(str::lines);

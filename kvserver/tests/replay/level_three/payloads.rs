@@ -1,6 +1,6 @@
 //! `RESTORE` of payloads that other servers have made, and of damaged ones.
 //!
-//! `payloads.txt` is a copy of the samples that `keyspace/testdata/dumps.txt` had in the release. The test needs its
+//! `payloads.txt` is a copy of the samples that `kvserver/keyspace/testdata/dumps.txt` had in the release. The test needs its
 //! own copy, because samples may be added to the original.
 
 use oarlock_kvserver::Op;

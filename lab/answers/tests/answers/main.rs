@@ -33,7 +33,7 @@ oarlock_lab::stored_shard_tests!(
 oarlock_lab::rsm_tests!(rsm::Replica<_>, rsmkv::Server, rsmkv::Clerk);
 
 // Only a few checks of lab 1 run here, because the others wait for minutes. To run those on the
-// answers, use `tests/labs` with `OARLOCK_MAPREDUCE=toy`.
+// answers, use `tests/labs/raft` with `OARLOCK_MAPREDUCE=toy`.
 oarlock_lab::suite! { run_mapreduce_test, mapreduce_1 in suites: indexer_1, crash_in_output_1, }
 
 #[test]
@@ -52,7 +52,7 @@ fn course_filters_select_the_tests_of_a_part() {
         assert_eq!(tests, selected(&lower));
     }
 
-    // In the workspace, `cargo test 4C` is meant for `tests/labs`, and must not fail here.
+    // In the workspace, `cargo test 4C` is meant for `tests/labs/raft`, and must not fail here.
     assert_eq!(selected("4C"), "");
 }
 

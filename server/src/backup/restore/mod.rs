@@ -5,7 +5,7 @@
 //!
 //! For each group, `oarlock restore` scans the log for the last entry before the target time. It loads the newest
 //! snapshot that is not beyond that entry, and replays the log from there. It then merges all groups into one
-//! (`shards/src/node/merge.rs`), and gives the result the identity of a new cluster (`server/node/src/new_cluster.rs`).
+//! (`kvserver/cluster/src/node/merge.rs`), and gives the result the identity of a new cluster (`server/node/src/new_cluster.rs`).
 //!
 //! A *standby* is a restore that keeps following the archive, and writes the node's directory when it is told to.
 //!

@@ -130,7 +130,7 @@ fn ask_about(store: &SingleReplicaStore, key: &str, line: &str) -> Result<Value,
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let recording = text_of("keyspace/testdata/dumps.txt");
+    let recording = text_of("kvserver/keyspace/testdata/dumps.txt");
     let lines =
         recording.lines().filter(|line| !line.starts_with('#') && !line.starts_with("expiring"));
     let from_hex = |digits: &str| -> Vec<u8> {

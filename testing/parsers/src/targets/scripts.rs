@@ -52,15 +52,15 @@ pub(super) fn run_twice(script: &Script, arguments: &[&[u8]]) -> ScriptResult {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let mut sources = vec![text_of("lua/tests/scripts/odd_arguments.lua")];
+    let mut sources = vec![text_of("kvserver/lua/tests/scripts/odd_arguments.lua")];
     for file in ["answers", "corners"] {
-        let dialogue = text_of(&format!("lua/tests/scripts/{file}.txt"));
+        let dialogue = text_of(&format!("kvserver/lua/tests/scripts/{file}.txt"));
         sources.extend(dialogue.lines().step_by(2).map(str::to_owned));
     }
 
     // In the benchmark file, each indented line is a loop body. Its setup code is the most recent
     // line that is not indented.
-    let loops = text_of("lua/benches/loops.txt");
+    let loops = text_of("kvserver/lua/benches/loops.txt");
     let mut setup = "";
     for line in loops.lines() {
         match line.strip_prefix("  ") {
