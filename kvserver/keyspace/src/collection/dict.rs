@@ -221,12 +221,12 @@ impl<'a> Dict<'a> {
     }
 }
 
-fn hashed_key(chunks: &Chunks<'_>, field: &[u8]) -> SmallVec<[u8; 64]> {
+fn hashed_key(chunks: &Chunks<'_>, field: &[u8]) -> SmallVec<u8, 64> {
     chunks.budget().count(Work::HashField { len: field.len() });
     key_of(hash(field), field)
 }
 
-fn key_of(hash: u64, field: &[u8]) -> SmallVec<[u8; 64]> {
+fn key_of(hash: u64, field: &[u8]) -> SmallVec<u8, 64> {
     let mut key = SmallVec::from_slice(&hash.to_be_bytes());
     key.extend_from_slice(field);
     key

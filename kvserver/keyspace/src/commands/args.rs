@@ -10,11 +10,11 @@ use crate::operation::OpError;
 
 /// A command as the client sent it: its name, then its arguments. The list is stored inline, without a heap allocation,
 /// if the command has at most two arguments.
-pub type Arguments = SmallVec<[Bytes; 3]>;
+pub type Arguments = SmallVec<Bytes, 3>;
 
 /// Like `Arguments`, but for a command that is being executed. This list is a local variable on the stack, so it can
 /// afford to store more arguments inline.
-pub(crate) type RunningArguments = SmallVec<[Bytes; 12]>;
+pub(crate) type RunningArguments = SmallVec<Bytes, 12>;
 
 /// The arguments that a command has not read yet.
 ///

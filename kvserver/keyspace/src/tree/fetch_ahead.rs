@@ -17,7 +17,7 @@ use crate::tree::section::Section;
 pub(crate) const KEYS_AHEAD: usize = 32;
 
 /// One value for each of these keys.
-pub(crate) type Ahead<T> = SmallVec<[T; KEYS_AHEAD]>;
+pub(crate) type Ahead<T> = SmallVec<T, KEYS_AHEAD>;
 
 /// Fetches the records at `positions` from the `memtables` and then the `sections`, each of which are the newest first.
 pub(super) fn fetch<'a>(

@@ -34,7 +34,7 @@ use split::{Parts, SplitCommand, SplitCommands};
 use transactions::{Joined, Transactions, refusal_of};
 
 /// The operations of one client. The common case of a single operation needs no allocation.
-pub(super) type Ops = SmallVec<[Op; 1]>;
+pub(super) type Ops = SmallVec<Op, 1>;
 
 /// The most operations of a request that combines several commands.
 pub(super) const COMMANDS_MAX: usize = 1024;
@@ -121,7 +121,7 @@ pub(super) struct Pipeline {
     caller: Option<Caller>,
 }
 
-type Commands = SmallVec<[AwaitedCommand; 8]>;
+type Commands = SmallVec<AwaitedCommand, 8>;
 
 /// The command that an answer belongs to.
 #[derive(Clone, Copy, Debug)]

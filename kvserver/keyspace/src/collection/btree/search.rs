@@ -12,7 +12,7 @@ use crate::operation::OpError;
 
 /// The path from the root to a leaf, with one pair for each branch. The pair holds the offset of the chosen child
 /// within the branch, and a `Found` handle that saves looking up that child's chunk again.
-pub(super) type Path<'c> = SmallVec<[(usize, Found<'c>); 4]>;
+pub(super) type Path<'c> = SmallVec<(usize, Found<'c>), 4>;
 
 /// What a search looks for.
 #[derive(Clone, Copy)]

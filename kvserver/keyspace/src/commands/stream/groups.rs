@@ -35,7 +35,7 @@ use crate::encoding::{put_varint, take_varint};
 use crate::level::sizes;
 
 /// The key or the value of an element.
-type Buffer = SmallVec<[u8; 48]>;
+type Buffer = SmallVec<u8, 48>;
 
 /// The prefix of the tree keys under which groups are stored by name. All other keys begin with a group's number, which
 /// is never 0.

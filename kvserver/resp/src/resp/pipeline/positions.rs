@@ -4,7 +4,7 @@ use std::ops::{Deref, Range};
 
 use smallvec::SmallVec;
 
-type Ranges = SmallVec<[Range<usize>; 1]>;
+type Ranges = SmallVec<Range<usize>, 1>;
 
 /// A list of ranges with the size of one pointer. It is boxed because each request is moved several
 /// times, and few requests contain a transaction.
