@@ -20,7 +20,7 @@ use oarlock_raft::{
     ApplyMsg, EntryId, PeerId, Raft, Replicated, ReplicatedOptions, RestoreError, StateMachine,
 };
 use oarlock_rpc_core::codec::Wire;
-use oarlock_rpc_core::{End, Method, ReplySlot, Router, Service, UnknownMethod};
+use oarlock_rpc_core::{End, Method, Completion, Router, Service, UnknownMethod};
 use oarlock_storage::{DiskOptions, DiskPersister, MemoryPersister, Persister};
 
 /// The size of a small value in a key-value store.
@@ -172,7 +172,7 @@ fn writes(criterion: &mut Criterion) {
 struct Echo;
 
 impl Service for Echo {
-    fn handle(&self, _method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, _method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         reply.reply(args.to_vec());
         Ok(())
     }

@@ -22,10 +22,7 @@ pub mod resp;
 mod server;
 mod service;
 
-pub use machine::{ApplyResult, FrozenKv, Gauges, KvMachine, Outcome};
-#[expect(deprecated, reason = "programs that were written for earlier releases name it")]
-#[doc(inline)]
-pub use oarlock_front_end::RequestLine;
+pub use machine::{ApplyResult, FrozenKv, Gauges, KvMachine};
 #[doc(hidden)]
 pub use oarlock_front_end::heartbeat;
 #[doc(hidden)]
@@ -46,7 +43,7 @@ pub use oarlock_keyspace::{
 };
 #[doc(inline)]
 pub use oarlock_sessions::{ClientId, Limits, Number, Numbered, Numbers, Once, Refused};
-pub use server::{KvExtras, KvOptions, KvServer};
+pub use server::{KvOptions, KvServer};
 pub use service::capacity::Capacity;
 #[doc(hidden)]
 pub use service::capacity::KV_CAPACITY;
@@ -59,34 +56,24 @@ pub use service::level::round::LevelRound;
 pub use service::lock::Lock;
 pub use service::messages::{KV_REQUEST, KV_STATUS, KvCall, KvReply, Request};
 
-/// Another path to [`Limits`] and [`Refused`].
-pub mod session {
-    pub use oarlock_sessions::table::{Limits, Refused};
-}
-
 /// What `oarlock-shards` needs to make a server one of several groups.
 #[doc(hidden)]
 pub mod sharding {
     pub use crate::machine::log_hook::LogHook;
+    pub use crate::server::GroupRole;
     pub use crate::machine::sharded::{CommandCheck, CommandOps, ShardState};
     pub use crate::service::feed_poll::KV_FEED_POLL;
     pub use crate::service::group::gateways::Counted;
     pub use crate::service::group::{ClientContext, GroupClient, LocalMember};
     pub use crate::service::leader_cache::{LeaderHint, ReplicaHealth};
-    #[doc(hidden)]
-    pub use crate::service::leader_cache::{LeaderHint as Sighting, ReplicaHealth as Standing};
     pub use crate::service::logged::{LoggedRequest, RequestReader};
-    #[doc(hidden)]
-    pub use crate::service::maintenance::Maintenance as Upkeep;
     pub use crate::service::maintenance::Maintenance;
     pub use crate::service::messages::{KV_LONG_REQUEST, with_batch};
     pub use crate::service::node::EndTo;
     pub use crate::service::request::may_have_long_answer;
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};
     pub use crate::service::workload::KV_WORKLOAD;
-    #[doc(hidden)]
-    pub use oarlock_front_end::listeners::change_feed::AGE_MAX as FEED_AGE_MAX;
-    pub use oarlock_front_end::listeners::change_feed::{FeedBatch, Selection};
+    pub use oarlock_front_end::listeners::change_feed::{FEED_AGE_MAX, FeedBatch, Selection};
     pub use oarlock_front_end::listeners::interest::Interest;
     pub use oarlock_front_end::{BatchDone, BatchResult};
     pub use oarlock_keyspace::commands::{Merge, Scope};

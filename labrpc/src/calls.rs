@@ -55,7 +55,7 @@ enum Stage {
 }
 
 /// A call that its server has received. The reply is sent only after two events, in either order: the handler has
-/// returned, and the service has filled or dropped the call's `ReplySlot`.
+/// returned, and the service has filled or dropped the call's `Completion`.
 struct AtServer {
     server: Incarnation,
     fate: Fate,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
-use oarlock_rpc_core::ReplySlot;
+use oarlock_rpc_core::Completion;
 
 use crate::calls::{Action, Calls};
 use crate::message::{CallId, Message, Request};
@@ -111,7 +111,7 @@ impl Delivery {
 /// Runs the server's handler with a reply slot that sends the reply into the network's channel.
 fn run_handler(shared: &Arc<Shared>, id: CallId, request: Request) {
     let Request { server, method, args, .. } = request;
-    let slot = ReplySlot::new({
+    let slot = Completion::new({
         let shared = Arc::clone(shared);
         move |reply| shared.send(Message::Reply(id, reply))
     });

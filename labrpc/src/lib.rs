@@ -35,7 +35,7 @@
 //!    handler gets a worker thread, which it may block for any time. Only the handlers of a
 //!    [prompt](oarlock_rpc_core::Service::is_prompt) service, which promises not to block, run on the delivery thread
 //!    itself.
-//! 3. The handler puts the reply into the call's `ReplySlot`, or leaves that to another thread. This sends the reply
+//! 3. The handler puts the reply into the call's `Completion`, or leaves that to another thread. This sends the reply
 //!    into the channel.
 //! 4. The delivery thread holds the reply for its delay, and then runs the caller's callback (`Completion`), which must
 //!    not block. Handlers and completions must not rely on any order.
@@ -57,12 +57,12 @@
 //! ```
 //! use std::sync::Arc;
 //! use oarlock_labrpc::Network;
-//! use oarlock_rpc::{End, Method, ReplySlot, Service, UnknownMethod};
+//! use oarlock_rpc::{End, Method, Completion, Service, UnknownMethod};
 //!
 //! struct Echo;
 //!
 //! impl Service for Echo {
-//!     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+//!     fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
 //!         match method {
 //!             "Echo.Say" => Ok(reply.reply(args.to_vec())),
 //!             other => Err(UnknownMethod(other.to_owned())),

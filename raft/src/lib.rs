@@ -59,8 +59,7 @@
 //!
 //! A module's unit tests are in `MODULE/tests.rs`, and tests that run whole peers are in `tests/`.
 //!
-//! Items that are hidden from this documentation exist for Oarlock's other crates, or for
-//! compatibility with earlier releases.
+//! Items that are hidden from this documentation exist for Oarlock's other crates.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -83,7 +82,6 @@ mod options;
 mod peer;
 mod peer_header;
 mod raft;
-mod released;
 mod replicated;
 mod rules;
 #[cfg(feature = "simulation")]
@@ -104,13 +102,11 @@ pub use configuration::{Configuration, NewClusterError, adopt_history, first_of_
 pub use digest::{Digest, Digester, StateView};
 pub use error::{OpenError, ReadError, RestoreError, SnapshotError, Stopped, SubmitError};
 pub use oarlock_storage::Spill;
-pub use options::{LeaseReads, Options};
+pub use options::Options;
 pub use peer::counters::{Counters, Histogram};
 pub use raft::{
     ApplyMsg, CommittedState, LeadershipTransferError, PeerStatus, Raft, RoleName, Start, Status,
 };
-#[doc(hidden)]
-pub use released::{HandOverError, Holdings, ReadBy, Trouble, Vouch};
 #[doc(hidden)]
 pub use replicated::{
     COMMAND_ADVICE, ONCE_MAGIC, VERIFY_INTERVAL, applied_max_at_fork, fork_marker,

@@ -38,9 +38,6 @@ pub struct Options {
     /// always set it to false, and call `permit_bootstrap` before the first start.
     /// Default: true.
     pub may_found: bool,
-    /// Has no effect, and is kept for programs that set it. A leader always confirms its leadership
-    /// with a majority before it serves a read, and never relies on clocks.
-    pub lease_reads: Option<LeaseReads>,
     /// How long a leader delays every command and every read, to batch it with later ones. This
     /// adds latency, and saves messages, syncs and wake-ups under load.
     ///
@@ -54,9 +51,6 @@ pub struct Options {
     /// instead of two. In exchange, followers apply the last command of such a series this much
     /// later. Default: 5 ms.
     pub commit_news_delay: Duration,
-    /// Has no effect, and is kept for programs that set it. A leader sends entries to all followers
-    /// at once.
-    pub quickest_first: bool,
     /// The most payload bytes in one `AppendEntries`, unless its first entry alone is larger.
     /// Default: 1 MiB.
     pub append_bytes_max: usize,
@@ -92,20 +86,6 @@ pub struct Options {
     pub unapplied_bytes_max: u64,
 }
 
-/// Has no effect: see [`Options::lease_reads`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaseReads {
-    /// Has no effect.
-    pub drift_ppm_max: u32,
-}
-
-impl Default for LeaseReads {
-    /// One per cent.
-    fn default() -> Self {
-        Self { drift_ppm_max: 10_000 }
-    }
-}
-
 impl Default for Options {
     fn default() -> Self {
         Self {
@@ -115,10 +95,8 @@ impl Default for Options {
             seed: 0,
             no_op_on_election: true,
             may_found: true,
-            lease_reads: None,
             linger: Duration::ZERO,
             commit_news_delay: Duration::from_millis(5),
-            quickest_first: true,
             append_bytes_max: 1 << 20,
             append_entries_max: 1024,
             probe_bytes_max: 16 << 10,

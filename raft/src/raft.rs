@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
 use oarlock_rpc_core::codec::{self, Wire};
-use oarlock_rpc_core::{End, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc_core::{End, Completion, Service, UnknownMethod};
 use oarlock_storage::{Payload, Persister, Recovered, SnapshotStage};
 use oarlock_sync::threads::ThreadSupervisor;
 
@@ -411,7 +411,7 @@ struct RaftService {
 }
 
 impl Service for RaftService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         let Some((args, header)) = PeerHeader::split(args) else {
             log::warn!(target: "NETW", "ignored the call {method}, which came from an incompatible version");
             return Ok(());

@@ -22,7 +22,7 @@ pub mod tcp;
 pub use oarlock_codec as codec;
 #[doc(inline)]
 pub use oarlock_rpc_core::{
-    Awaited, Call, Completion, Denial, End, Lane, Method, Promise, ReplySlot, Router, Service,
+    Awaited, Call, Completion, Denial, End, Lane, Method, Promise, Router, Service,
     UnknownMethod, promise,
 };
 #[doc(hidden)]

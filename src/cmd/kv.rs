@@ -90,13 +90,6 @@ pub(crate) fn append(args: &AppendArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The flags that release 0.1.0 had.
-///
-/// A flag that was added later was an ordinary key or value in 0.1.0, and existing scripts must keep working. The
-/// command line is therefore first parsed with only these flags. If that yields exactly the expected number of keys and
-/// values, the result is used. Otherwise it is parsed again with all flags.
-const RELEASED_FLAGS: [&str; 3] = ["--addr", "--stdin", "--no-newline"];
-
 /// Reorders the command line of `get`, `put` and `append` so that key and value follow a `--`.
 /// Otherwise clap would take the values in `put k -h` and `put k -5` for flags.
 ///
@@ -109,24 +102,16 @@ pub(crate) fn escape_values(cli: &clap::Command, arguments: Vec<OsString>) -> Ve
         return arguments;
     };
 
-    let is_released =
-        |word: &OsStr| RELEASED_FLAGS.iter().any(|it| word.as_bytes().starts_with(it.as_bytes()));
-    let positional_count = command.get_positionals().count();
-    let as_released = split(command, &arguments[2..], is_released);
-    let fitting = as_released.filter(|(_, values)| values.len() == positional_count);
-    let Some((flags, values)) = fitting.or_else(|| split(command, &arguments[2..], |_| true))
-    else {
+    let Some((flags, values)) = split(command, &arguments[2..]) else {
         return vec![arguments[0].clone(), arguments[1].clone(), "--help".into()];
     };
     [&arguments[..2], &flags, &["--".into()], &values].concat()
 }
 
-/// Splits `arguments` into flags and positional values. Only words that `may_be_flag` accepts can be flags. Returns
-/// `None` if the arguments ask for help.
+/// Splits `arguments` into flags and positional values. Returns `None` if the arguments ask for help.
 fn split(
     command: &clap::Command,
     arguments: &[OsString],
-    may_be_flag: impl Fn(&OsStr) -> bool,
 ) -> Option<(Vec<OsString>, Vec<OsString>)> {
     let positional_count = command.get_positionals().count();
     let mut flags = Vec::new();
@@ -136,7 +121,7 @@ fn split(
         if argument == "--" {
             values.extend(rest.by_ref().cloned());
         } else if let Some(takes_value) =
-            flag_takes_next(command, argument).filter(|_| may_be_flag(argument))
+            flag_takes_next(command, argument)
         {
             flags.push(argument.clone());
             flags.extend(takes_value.then(|| rest.next().cloned()).flatten());
@@ -191,8 +176,7 @@ mod tests {
             ("put --addr=a:1 k --x", "put --addr=a:1 -- k --x"),
             ("put k -- --addr", "put -- k --addr"),
             ("put k --stdin", "put --stdin -- k "),
-            ("put k --user --addr a:1", "put --addr a:1 -- k --user"),
-            ("put k --tls", "put -- k --tls"),
+            ("put k --addr a:1 -- --user", "put --addr a:1 -- k --user"),
             ("put k v --tls", "put --tls -- k v"),
             ("get -5", "get -- -5"),
             ("put -h", "put --help"),

@@ -88,5 +88,3 @@ pub use persister::{
 };
 pub use snapshot::{Part, Snapshot, SnapshotMeta};
 pub use storage_id::StorageId;
-/// The former name of [`StorageId`].
-pub use storage_id::StorageId as DirectoryId;

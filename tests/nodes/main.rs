@@ -250,7 +250,7 @@ fn each_command_is_executed_once_despite_failovers() {
     let put = || {
         let mut count = 0;
         while !is_over.load(Ordering::Relaxed) {
-            asked.submit_once(Change::Put(1)).expect("in time").expect("it can be put");
+            asked.execute(Change::Put(1)).expect("in time").expect("it can be put");
             count += 1;
         }
         count

@@ -223,9 +223,9 @@ fn a_result_larger_than_the_message_limit_is_returned_at_every_node() {
         assert_eq!(node.submit(&Edit::Get(0)).map(|text| text.len()), Ok(5 << 20));
     }
     let cluster = Cluster::<Once<Texts>>::start();
-    cluster.nodes[&PeerId(1)].submit_once(Edit::Fill(5 << 20)).unwrap();
+    cluster.nodes[&PeerId(1)].execute(Edit::Fill(5 << 20)).unwrap();
     for node in cluster.nodes.values() {
-        assert_eq!(node.submit_once(Edit::Get(0)).map(|text| text.len()), Ok(5 << 20));
+        assert_eq!(node.execute(Edit::Get(0)).map(|text| text.len()), Ok(5 << 20));
     }
 }
 
@@ -238,7 +238,7 @@ fn whether_a_log_uses_the_once_wrapper_cannot_change_later() {
         let other = start(&once, Once::new(Texts::default()), None).unwrap();
         let edit = || Edit::SetTitle(Some("title".to_owned()));
         node.submit(&edit()).unwrap();
-        other.submit_once(edit()).unwrap();
+        other.execute(edit()).unwrap();
         if has_snapshot {
             node.take_snapshot(LONG).unwrap();
             other.take_snapshot(LONG).unwrap();
@@ -253,7 +253,7 @@ fn whether_a_log_uses_the_once_wrapper_cannot_change_later() {
         }
         alone(&plain, Texts::default()).unwrap().submit(&Edit::Add(String::new())).unwrap();
         let node = alone(&once, Once::new(Texts::default())).unwrap();
-        node.submit_once(Edit::Add(String::new())).unwrap();
+        node.execute(Edit::Add(String::new())).unwrap();
     }
 }
 

@@ -60,9 +60,9 @@ fn wait_for_verdict(node: &Node<Machine>, id: PeerId, verdict: Verdict) {
 fn a_leader_that_diverges_is_found_in_the_background_and_serves_no_more_also_after_a_restart() {
     let mut cluster = Cluster::<Machine>::start();
     let (odd, others) = cluster.settled();
-    cluster.nodes[&odd].submit_once(Change::Put(5)).unwrap();
+    cluster.nodes[&odd].execute(Change::Put(5)).unwrap();
     cluster.nodes[&odd].read(|account| account.0.set(6)).unwrap();
-    cluster.nodes[&odd].submit_once(Change::Put(10)).unwrap();
+    cluster.nodes[&odd].execute(Change::Put(10)).unwrap();
     cluster.nodes[&odd].take_snapshot(LONG).unwrap();
 
     cluster.nodes.values().for_each(|node| node.verify_every(Some(Duration::from_millis(100))));
@@ -79,7 +79,7 @@ fn a_leader_that_diverges_is_found_in_the_background_and_serves_no_more_also_aft
     assert!(node.consistency().is_diverged);
     assert_eq!(node.status().trouble, Some(HealthIssue::Diverged));
     assert!(matches!(node.read(|_| ()), Err(ReadError::NotLeader { .. })));
-    node.submit_once(Change::Put(1)).expect("its commands go to the leader");
+    node.execute(Change::Put(1)).expect("its commands go to the leader");
 }
 
 #[virtual_time::test]

@@ -129,23 +129,4 @@ pub mod rules {
     pub use crate::replicas::planner::{PlannerInput, UNREACHABLE_TIMEOUT};
     pub use crate::service::Served;
     pub use crate::sessions::{Numbering, RequestId};
-
-    // Other names for the same types.
-    #[doc(hidden)]
-    pub use self::ControllerState as Oversight;
-    #[doc(hidden)]
-    pub use self::DesiredPlacement as Roster;
-    #[doc(hidden)]
-    pub use self::Direction as Course;
-    #[doc(hidden)]
-    pub use self::ObservedPlacement as Census;
-    #[doc(hidden)]
-    pub use self::PLACED_BY_CONTROLLER as ON_ROSTER;
-    #[doc(hidden)]
-    pub use self::PlacementStep as RosterStep;
-    #[doc(hidden)]
-    pub use self::PlannerInput as Situation;
-    #[doc(hidden)]
-    pub use self::ReplicaSet as Lineup;
-    pub use {Migration as Lane, MoveProgress as Progress};
 }

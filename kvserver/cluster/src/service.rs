@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crossbeam_channel::Sender;
 use oarlock_raft::{Replicated, StateMachine, SubmitError};
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::{Completion, Service, UnknownMethod};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -58,7 +58,7 @@ pub(crate) struct Handler<M: Served> {
 }
 
 impl<M: Served> Service for Handler<M> {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method != M::METHOD {
             return Err(UnknownMethod(method.to_owned()));
         }
@@ -85,7 +85,7 @@ impl<M: Served> Handler<M> {
     }
 
     /// Answers `command` by a linearizable read.
-    fn read(&self, command: M::Command, reply: ReplySlot) {
+    fn read(&self, command: M::Command, reply: Completion) {
         self.replicated.read_with(move |machine| match machine {
             Ok(machine) => send::<M>(reply, Reply::Done(machine.read(&command))),
             Err(_) => send::<M>(reply, Reply::NotTaken),
@@ -93,7 +93,7 @@ impl<M: Served> Handler<M> {
     }
 
     /// Appends `command` to the log, and replies once it has been applied.
-    fn submit(&self, command: M::Command, reply: ReplySlot) {
+    fn submit(&self, command: M::Command, reply: Completion) {
         let mut commands = Vec::new();
         if !self.is_bootstrapped.load(Ordering::SeqCst) {
             commands.push(self.bootstrap.clone());
@@ -126,7 +126,7 @@ impl<M: Served> Handler<M> {
     }
 }
 
-fn send<M: Served>(slot: ReplySlot, reply: Reply<M::Output>) {
+fn send<M: Served>(slot: Completion, reply: Reply<M::Output>) {
     match codec::encode(&reply) {
         Ok(bytes) => slot.reply(bytes),
         Err(error) => log::error!(target: "CLNT", "cannot encode a reply: {error}"),

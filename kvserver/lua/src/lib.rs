@@ -83,9 +83,3 @@ pub use library::redis::sha1_hex;
 pub use script::{Library, PROCESS_BYTES_MAX, check_memory};
 pub use script::{Script, ScriptInput, ScriptResult};
 pub use vm::meter::{Exceeded, MEMORY_BYTES_MAX, SOURCE_BYTES_MAX, STEPS_MAX};
-
-/// Another name for [`ScriptInput`].
-pub type Call<'a, B> = ScriptInput<'a, B>;
-
-/// Another name for [`ScriptResult`].
-pub type Outcome = ScriptResult;

@@ -17,7 +17,6 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod command;
-mod deprecated;
 mod error;
 #[doc(hidden)]
 pub mod heartbeat;
@@ -32,8 +31,6 @@ pub mod pauses;
 pub mod resp;
 mod status;
 
-#[expect(deprecated, reason = "programs that were written for earlier releases name it")]
-pub use deprecated::RequestLine;
 #[doc(hidden)]
 pub use error::{BatchDone, BatchResult};
 pub use error::{ClerkError, ExecuteError, REQUEST_BYTES_MAX};

@@ -79,9 +79,6 @@ const SWEPT_KEYS_PER_ENTRY: usize = 512;
 /// The result of applying a request: its answers, or why it was not executed.
 pub type ApplyResult = Result<Answers, Refused>;
 
-/// Another name for [`ApplyResult`].
-pub type Outcome = ApplyResult;
-
 /// The callback of [`KvMachine::on_timing`].
 struct TimingObserver {
     last_reported: Timing,

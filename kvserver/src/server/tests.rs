@@ -9,7 +9,7 @@ use oarlock_front_end::{ClerkError, ExecuteError};
 use oarlock_keyspace::{Answer, Op};
 use oarlock_labrpc::Network;
 use oarlock_raft::Vouch;
-use oarlock_rpc::{Completion, End, Method, ReplySlot, UnknownMethod, codec};
+use oarlock_rpc::{Completion, End, Method, UnknownMethod, codec};
 use oarlock_sessions::table::ClientId;
 use oarlock_storage::{MemoryPersister, MemoryRoom};
 
@@ -160,7 +160,7 @@ const LARGE_ENTRY_BYTES: usize = 32 << 10;
 struct WithoutLargeEntries(Router);
 
 impl Service for WithoutLargeEntries {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method == "Raft.AppendEntries" && args.len() > LARGE_ENTRY_BYTES {
             return Ok(());
         }

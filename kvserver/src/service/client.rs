@@ -8,8 +8,6 @@ use std::time::{Duration, Instant};
 
 use oarlock_front_end::ExecuteError;
 use oarlock_front_end::NodeStatus;
-#[expect(deprecated, reason = "`LocalClient::line` returns it")]
-use oarlock_front_end::RequestLine;
 use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
 use oarlock_rpc::promise;
 
@@ -99,14 +97,6 @@ impl LocalClient {
         done: impl FnOnce(Result<RequestOutcome, ExecuteError>) + Send + 'static,
     ) {
         self.group.requester.attempts.submit(request, Box::new(done));
-    }
-
-    /// A queue whose requests are executed one at a time, in the order of their arrival.
-    #[deprecated(note = "give operations that belong together to one `execute_with`")]
-    #[expect(deprecated, reason = "this makes one")]
-    pub fn line(&self) -> RequestLine {
-        let attempts = Arc::clone(&self.group.requester.attempts);
-        RequestLine::new(move |ops, done| attempts.execute(ops, None, done))
     }
 
     /// The current status of this node.

@@ -7,7 +7,7 @@ use oarlock_front_end::listeners::change_feed::{FeedBatch, Selection};
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_raft::{EntryId, Index};
 use oarlock_rpc::codec::{self, CodecError, Wire};
-use oarlock_rpc::{Completion, Method, ReplySlot};
+use oarlock_rpc::{Completion, Method};
 use serde::{Deserialize, Serialize};
 
 use crate::service::node::{Node, Route};
@@ -50,7 +50,7 @@ impl FeedPoll {
     }
 
     /// Serves a poll from another node with the local replica `node`.
-    pub(crate) fn serve(self, node: &Node, reply: ReplySlot) {
+    pub(crate) fn serve(self, node: &Node, reply: Completion) {
         let level = Arc::clone(&node.level_manager.level);
         self.ask_if_healthy(node, None, move |batch| match batch.map(|it| it.encode(level.get())) {
             Some(Ok(bytes)) => reply.reply(bytes),

@@ -39,7 +39,7 @@ use std::{cmp, mem};
 
 use oarlock_front_end::ExecuteError;
 use oarlock_front_end::listeners::Listeners;
-use oarlock_front_end::listeners::change_feed::{AGE_MAX, FeedBatch, HOLD};
+use oarlock_front_end::listeners::change_feed::{FEED_AGE_MAX, FeedBatch, HOLD};
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::Change;
 use oarlock_raft::{EntryId, Index, PeerId};
@@ -256,9 +256,9 @@ impl FeedReader {
         if mem::replace(&mut state.waits, waits) != waits || self.listeners.is_in_use() {
             state.note_use(now);
         }
-        // Stop reading only when there has been no listener for `AGE_MAX`, the time for which a feed retains events.
+        // Stop reading only when there has been no listener for `FEED_AGE_MAX`, the time for which a feed retains events.
         // Listeners often return soon: a queue worker, for example, is not a blocked client while it processes a job.
-        state.reading.take_if(|reading| reading.used_at + AGE_MAX <= now);
+        state.reading.take_if(|reading| reading.used_at + FEED_AGE_MAX <= now);
         let Some(reading) = state.open_reading() else { return };
 
         if is_own_complete {
@@ -302,7 +302,7 @@ impl FeedReader {
         if completes(self.wait_max) {
             self.listeners.wake_all();
         }
-        if completes(AGE_MAX) && self.disconnects_subscribers {
+        if completes(FEED_AGE_MAX) && self.disconnects_subscribers {
             self.listeners
                 .on_gap("no replica of one of the groups has answered this node for a minute");
         }
@@ -572,7 +572,7 @@ impl FeedReader {
     fn end_search(&self, reading: &mut Reading, connected: &[Source], now: Instant) {
         let Search { asked, short_feeds, short_since } = &mut reading.search;
         let may_find_events = connected.iter().any(|replica| !short_feeds.contains_key(replica))
-            && short_since.is_some_and(|since| now < since + AGE_MAX);
+            && short_since.is_some_and(|since| now < since + FEED_AGE_MAX);
         if may_find_events && !self.disconnects_subscribers && self.listeners.feeds.are_open() {
             // Do not poll the replicas with short feeds again. Their replies will not change, and may be expensive: a
             // replica finds out that a message is too large for this gateway by encoding it.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use oarlock_front_end::resp::{Forwarder, ReplyBudget};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::MemoryMeter;
-use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::{End, Completion, Service, UnknownMethod};
 
 use crate::service::capacity::KV_CAPACITY;
 use crate::service::feed_poll::{FeedPoll, KV_FEED_POLL};
@@ -36,7 +36,7 @@ pub(crate) struct KvService {
 }
 
 impl Service for KvService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method == KV_REQUEST.name {
             match codec::decode(args) {
                 Ok(call) => self.serve(call, reply),
@@ -101,7 +101,7 @@ impl Service for KvService {
 
 impl KvService {
     /// Forwards `call` to the leader if that is allowed, and otherwise executes it at this peer.
-    fn serve(&self, call: KvCall, reply: ReplySlot) {
+    fn serve(&self, call: KvCall, reply: Completion) {
         // This process has just resumed from a pause, so the call may have waited in the socket for a long time, and
         // its client may have given up. Reject it. A sender that is still waiting will retry.
         if self.node.pauses.has_just_woken() {
@@ -145,7 +145,7 @@ impl KvService {
     }
 
     /// Sends a clerk's `request` on to the `leader`, whose reply goes back byte for byte.
-    fn forward(&self, request: &ServiceRequest, leader: &dyn End, reply: ReplySlot) {
+    fn forward(&self, request: &ServiceRequest, leader: &dyn End, reply: Completion) {
         let known_level = &self.node.level_manager.known;
         let level = known_level.get();
         let reply = if request.has_note_above(level) {
@@ -163,10 +163,10 @@ impl KvService {
 /// Wraps the reply slot of a forwarded request from which this node has removed metadata, because it assumed a feature
 /// level that does not support that metadata. If the leader replies that the level is higher, this node records the
 /// level and tells the clerk to resend the request. Any other reply is passed through.
-fn learning_level(known_level: Arc<KnownLevel>, clerk: ReplySlot) -> ReplySlot {
+fn learning_level(known_level: Arc<KnownLevel>, clerk: Completion) -> Completion {
     const LEVEL_REPLY_BYTES_MAX: usize = 64;
 
-    ReplySlot::new(move |bytes: Option<Vec<u8>>| {
+    Completion::new(move |bytes: Option<Vec<u8>>| {
         let short = bytes.as_deref().filter(|bytes| bytes.len() <= LEVEL_REPLY_BYTES_MAX);
         match short.and_then(|bytes| codec::decode::<KvReply>(bytes).ok()?.higher_level()) {
             Some(level) => {
@@ -179,17 +179,17 @@ fn learning_level(known_level: Arc<KnownLevel>, clerk: ReplySlot) -> ReplySlot {
 }
 
 /// The budget that limits `reply`, and its recipient. Returns `None` unless the caller is another node.
-fn budget_for<'a>(node: &'a Node, reply: &ReplySlot) -> Option<(&'a Arc<ReplyBudget>, Forwarder)> {
+fn budget_for<'a>(node: &'a Node, reply: &Completion) -> Option<(&'a Arc<ReplyBudget>, Forwarder)> {
     node.reply_budget.get().zip(reply.peer().map(Forwarder::Node))
 }
 
-fn answer<T: Wire>(reply: ReplySlot, value: T) {
+fn answer<T: Wire>(reply: Completion, value: T) {
     answer_if_admitted(reply, value, |_| true);
 }
 
 /// Replies with `value` if `admit` accepts its encoded size. Otherwise replies `Superseded`, which makes the sender
 /// retry.
-fn answer_if_admitted<T: Wire>(reply: ReplySlot, value: T, admit: impl FnOnce(usize) -> bool) {
+fn answer_if_admitted<T: Wire>(reply: Completion, value: T, admit: impl FnOnce(usize) -> bool) {
     let encoded = codec::encode(&value);
     // The network makes another copy, and a reply may be long.
     drop(value);

@@ -102,29 +102,6 @@ impl<B> Request<B> {
         self.seq % (1 << NUMBER_BITS)
     }
 
-    /// The sequence number of the predecessor: the client's request that must be executed before
-    /// this one, if there is one.
-    pub fn behind(&self) -> Option<u64> {
-        let distance = self.seq >> NUMBER_BITS;
-        (distance > 0).then(|| self.number().saturating_sub(distance))
-    }
-
-    /// Makes this request depend on the same client's request with the sequence number `other`, which must then be
-    /// executed first. There is no need to name a request that has already been answered or abandoned.
-    ///
-    /// # Panics
-    ///
-    /// If `other` is not lower than this request's number, or is lower by more than 65,535.
-    #[deprecated(note = "send a request once the one before it is answered")]
-    pub fn place_behind(&mut self, other: Option<u64>) {
-        let number = self.number();
-        let distance = other.map_or(0, |other| {
-            assert!(other < number, "{number} cannot come behind {other}");
-            number - other
-        });
-        assert!(distance >> (u64::BITS - NUMBER_BITS) == 0, "{distance} numbers apart");
-        self.seq = distance << NUMBER_BITS | number;
-    }
 }
 
 impl Request {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use oarlock_rpc_core::{Call, Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc_core::{Call, Method, Completion, Service, UnknownMethod};
 
 use super::*;
 use crate::fate::Faults;
@@ -14,7 +14,7 @@ const REPLY: &[u8] = b"reply";
 struct Silent;
 
 impl Service for Silent {
-    fn handle(&self, _: &str, _: &[u8], _: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, _: &str, _: &[u8], _: Completion) -> Result<(), UnknownMethod> {
         unreachable!("no handler runs in these tests")
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{bounded, unbounded};
 use oarlock_labrpc::Network;
-use oarlock_rpc_core::{Completion, End, Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc_core::{Completion, End, Method, Service, UnknownMethod};
 
 use crate::fixture::*;
 
@@ -141,7 +141,7 @@ fn a_completion_may_end_its_own_network() {
 fn a_server_may_use_the_network_while_it_is_dropped() {
     struct Caller(Network, Arc<AtomicBool>);
     impl Service for Caller {
-        fn handle(&self, _: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        fn handle(&self, _: &str, _: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
             reply.reply(Vec::new());
             Ok(())
         }

@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use oarlock_labrpc::NoSuchServer;
-use oarlock_rpc_core::{Completion, End, Method, ReplySlot, Router, Service, UnknownMethod};
+use oarlock_rpc_core::{Completion, End, Method, Router, Service, UnknownMethod};
 
 use crate::fixture::*;
 
 const METHOD: Method = Method::urgent("Any.Method");
 
 /// A server that hands its reply slots out instead of filling them.
-fn with_slots() -> (Fixture, Receiver<ReplySlot>) {
+fn with_slots() -> (Fixture, Receiver<Completion>) {
     let (tx, slots) = unbounded();
     (Fixture::with_handler(move |_, reply| tx.send(reply).unwrap()), slots)
 }
@@ -179,7 +179,7 @@ fn a_blocked_handler_delays_neither_other_calls_nor_timers() {
     }
 }
 
-/// A `ReplySlot` may be filled after the handler has returned, by any thread and in any order. That thread may even
+/// A `Completion` may be filled after the handler has returned, by any thread and in any order. That thread may even
 /// hold a lock that the caller's completion takes, because the completion runs on a thread of the network.
 #[virtual_time::test]
 fn a_reply_slot_may_be_filled_later_by_any_thread() {
@@ -245,7 +245,7 @@ fn counters_follow_the_server_object() {
 fn the_services_of_a_router_count_as_one_server() {
     struct Named(&'static str, AtomicU64);
     impl Service for Named {
-        fn handle(&self, _: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        fn handle(&self, _: &str, _: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
             self.1.fetch_add(1, Ordering::SeqCst);
             reply.reply(self.0.as_bytes().to_vec());
             Ok(())
@@ -268,7 +268,7 @@ fn the_services_of_a_router_count_as_one_server() {
 fn arguments_are_given_to_the_server() {
     struct Keeps(Sender<Vec<u8>>);
     impl Service for Keeps {
-        fn handle(&self, _: &str, _: &[u8], _: ReplySlot) -> Result<(), UnknownMethod> {
+        fn handle(&self, _: &str, _: &[u8], _: Completion) -> Result<(), UnknownMethod> {
             panic!("they are given")
         }
 
@@ -276,7 +276,7 @@ fn arguments_are_given_to_the_server() {
             &self,
             _: &str,
             args: Vec<u8>,
-            reply: ReplySlot,
+            reply: Completion,
         ) -> Result<(), UnknownMethod> {
             self.0.send(args).expect("the test receives it");
             reply.reply(Vec::new());

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_labrpc::{ClientEnd, Network};
 use oarlock_rpc_core::codec::{self, Wire};
-use oarlock_rpc_core::{Call, End, Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc_core::{Call, End, Method, Completion, Service, UnknownMethod};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +45,7 @@ pub(crate) struct Junk {
 }
 
 impl Service for Junk {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         self.handled.fetch_add(1, Ordering::SeqCst);
         let bytes = match method {
             "Junk.NumberToText" => bytes(&Text(format!("handler2-{}", value::<Number>(args).0))),
@@ -63,8 +63,8 @@ impl Service for Junk {
 /// A service made of a function of method, arguments and reply slot.
 pub(crate) struct Handler<F>(pub(crate) F);
 
-impl<F: Fn(&[u8], ReplySlot) + Send + Sync + 'static> Service for Handler<F> {
-    fn handle(&self, _: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+impl<F: Fn(&[u8], Completion) + Send + Sync + 'static> Service for Handler<F> {
+    fn handle(&self, _: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         (self.0)(args, reply);
         Ok(())
     }
@@ -115,7 +115,7 @@ impl Fixture {
     }
 
     /// With a server named `server` that runs `f`.
-    pub(crate) fn with_handler(f: impl Fn(&[u8], ReplySlot) + Send + Sync + 'static) -> Self {
+    pub(crate) fn with_handler(f: impl Fn(&[u8], Completion) + Send + Sync + 'static) -> Self {
         let fixture = Self::new();
         fixture.network.add_server("server", Arc::new(Handler(f)));
         fixture

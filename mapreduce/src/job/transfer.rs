@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use oarlock_rpc::tcp::{EndOptions, Secret, TcpEnd};
-use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_rpc::{End, Completion, Service, UnknownMethod, codec};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
@@ -28,7 +28,7 @@ const TRIES: u32 = 5;
 
 /// Serves a job's files to other processes. A request identifies a file by a [`FileName`] instead of a path, so it
 /// cannot read any file outside the job.
-pub(super) struct FileService(Sender<(ReadRequest, ReplySlot)>);
+pub(super) struct FileService(Sender<(ReadRequest, Completion)>);
 
 impl FileService {
     /// Starts the reader threads, which end when the service is dropped.
@@ -46,7 +46,7 @@ impl FileService {
 }
 
 impl Service for FileService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method != READ.name {
             return Err(UnknownMethod(method.to_owned()));
         }
@@ -60,7 +60,7 @@ impl Service for FileService {
 }
 
 /// The body of a reader thread.
-fn serve(requests: &Receiver<(ReadRequest, ReplySlot)>, folder: &Folder, inputs: &Inputs) {
+fn serve(requests: &Receiver<(ReadRequest, Completion)>, folder: &Folder, inputs: &Inputs) {
     for (request, reply) in requests {
         match read_chunk(&request, folder, inputs) {
             Ok(bytes) => reply.reply(bytes),

@@ -118,7 +118,6 @@ pub(super) fn together(disk: DiskOf) {
 
 /// The peer is killed, or its disk breaks, while commands and a read are in flight. Every caller is
 /// answered exactly once.
-#[expect(deprecated, reason = "a released function must keep its promises")]
 pub(super) fn killed(disk: DiskOf) {
     let (peer, list, platter) = peer(disk);
     let notified = Told::default();
@@ -144,7 +143,7 @@ pub(super) fn killed(disk: DiskOf) {
             let tell = notified.expect();
             peer.read_with(move |_| tell());
             let tell = notified.expect();
-            peer.look_with(|list| Some(list.items()), List::items, move |_| tell());
+            peer.read_shortly_with(|list| Some(list.items()), List::items, move |_| tell());
         }
     });
     let waiter = thread::spawn({
@@ -164,7 +163,6 @@ pub(super) fn killed(disk: DiskOf) {
 
 /// A caller reads the applied state while a command is applied and the peer is killed. The state
 /// machine is dropped before `kill` returns.
-#[expect(deprecated, reason = "a released function must keep its promises")]
 pub(super) fn looked_at_and_killed() {
     let (peer, list, _) = leader(Disk::slow);
     let notified = Told::default();
@@ -174,7 +172,7 @@ pub(super) fn looked_at_and_killed() {
         move || {
             for _ in 0..2 {
                 let tell = notified.expect();
-                peer.look_with(
+                peer.read_shortly_with(
                     |list| Some(list.items()).filter(|items| !items.is_empty()),
                     List::items,
                     move |_| tell(),

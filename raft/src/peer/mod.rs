@@ -57,7 +57,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use oarlock_rpc_core::ReplySlot;
+use oarlock_rpc_core::Completion;
 use oarlock_rpc_core::codec::{self, Wire};
 use oarlock_sync::stages::{self, Stage};
 use oarlock_sync::threads::{LossHandler, LostThread, Panic, Thread, ThreadSupervisor};
@@ -81,7 +81,7 @@ type Confirmed = Box<dyn FnOnce(Result<(), ReadError>) + Send>;
 struct State {
     rules: Rules,
     /// Replies that wait for the disk, oldest first.
-    outbox: Vec<(Until, ReplySlot, Vec<u8>)>,
+    outbox: Vec<(Until, Completion, Vec<u8>)>,
     /// Callers whose results wait for a read round, oldest first.
     unconfirmed: VecDeque<(Confirmation, Confirmed)>,
     /// The log writer's storage handle, while that thread sleeps and its persister is non-blocking. Any thread that
@@ -220,7 +220,7 @@ impl Shared {
     /// durable: at once, or later by the log writer. The caller never waits.
     pub(crate) fn answer<R: Wire>(
         &self,
-        slot: ReplySlot,
+        slot: Completion,
         f: impl FnOnce(&mut Rules, Instant) -> AfterDurable<(R, PeerHeader)>,
     ) {
         let Ok(mut state) = self.running() else { return };

@@ -87,14 +87,6 @@ pub trait StateMachine: Send + 'static {
         false
     }
 
-    /// Has no effect: the applier thread applies every command.
-    #[deprecated(note = "has no effect: the thread that applies commands applies every one")]
-    #[doc(hidden)]
-    fn is_quick(&self, bytes: &Payload) -> bool {
-        let _ = bytes;
-        false
-    }
-
     /// Serialises the whole state. Equal states must give equal bytes.
     ///
     /// Snapshots are sent to other peers, so change the format only once all peers can read the new

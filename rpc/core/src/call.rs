@@ -129,7 +129,7 @@ pub trait End: Send + Sync + 'static {
     }
 }
 
-/// The callback that receives the result of a call.
+/// The callback that receives the result of a call. A service replies through it, immediately or later, from any thread.
 ///
 /// It runs exactly once. If the completion is dropped unused, the callback gets `None`.
 pub struct Completion {
@@ -143,10 +143,6 @@ type Callback = Box<dyn FnOnce(Verdict) + Send>;
 /// The result of a call: `Ok(Some(_))` is the reply, `Ok(None)` means that no reply came, and `Err` means that the
 /// server permanently refused the call.
 type Verdict = Result<Option<Vec<u8>>, Denial>;
-
-/// The handle through which a service replies to one call. The service may use it immediately or later, from any
-/// thread. If it is dropped unused, the caller gets `None`.
-pub type ReplySlot = Completion;
 
 impl Completion {
     /// A completion that runs `f` with the outcome. A denied call has the outcome `None`.
@@ -276,7 +272,7 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// On TCP this runs on the thread that reads the connection, so it must not wait for a disk,
     /// the network or user code.
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod>;
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod>;
 
     /// Like [`handle`](Self::handle), but the service may keep `args` without copying. It must
     /// behave like `handle`, and must not block either.
@@ -286,7 +282,7 @@ pub trait Service: Send + Sync + 'static {
         &self,
         method: &str,
         args: Vec<u8>,
-        reply: ReplySlot,
+        reply: Completion,
     ) -> Result<(), UnknownMethod> {
         self.handle(method, &args, reply)
     }
@@ -325,7 +321,7 @@ pub trait Service: Send + Sync + 'static {
     /// Whether the service is *prompt*: so quick that an in-process network need not use its own threads for it. Such a
     /// network may run `handle` on the caller's thread, and may run the caller's completion on the thread that replies.
     ///
-    /// A prompt service holds locks only briefly. While it uses or drops a `ReplySlot`, it must not hold a lock that
+    /// A prompt service holds locks only briefly. While it uses or drops a `Completion`, it must not hold a lock that
     /// another thread waits for.
     ///
     /// Default: false.

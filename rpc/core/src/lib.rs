@@ -14,7 +14,7 @@ mod promise;
 mod reception;
 mod router;
 
-pub use call::{Call, Completion, End, Lane, Method, ReplySlot, Service, UnknownMethod};
+pub use call::{Call, Completion, End, Lane, Method, Service, UnknownMethod};
 #[doc(hidden)]
 pub use call::{MemoryMeter, SILENT_AFTER, URGENT_BYTES_MAX};
 pub use denial::Denial;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{MemoryMeter, ReplySlot, Service, UnknownMethod};
+use crate::{MemoryMeter, Completion, Service, UnknownMethod};
 
 /// A set of services that one listener, or one server of the labs, offers.
 #[derive(Clone, Default)]
@@ -33,7 +33,7 @@ impl Router {
 }
 
 impl Service for Router {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         self.service_of(method)?.handle(method, args, reply)
     }
 
@@ -41,7 +41,7 @@ impl Service for Router {
         &self,
         method: &str,
         args: Vec<u8>,
-        reply: ReplySlot,
+        reply: Completion,
     ) -> Result<(), UnknownMethod> {
         self.service_of(method)?.handle_owned(method, args, reply)
     }
@@ -72,12 +72,12 @@ mod tests {
     struct Tells;
 
     impl Service for Tells {
-        fn handle(&self, _: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        fn handle(&self, _: &str, _: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
             reply.reply(b"lent".to_vec());
             Ok(())
         }
 
-        fn handle_owned(&self, _: &str, _: Vec<u8>, reply: ReplySlot) -> Result<(), UnknownMethod> {
+        fn handle_owned(&self, _: &str, _: Vec<u8>, reply: Completion) -> Result<(), UnknownMethod> {
             reply.reply(b"given".to_vec());
             Ok(())
         }
@@ -85,11 +85,11 @@ mod tests {
 
     /// The reply of `Tells` to a call through a router.
     fn outcome(
-        call: impl FnOnce(&Router, ReplySlot) -> Result<(), UnknownMethod>,
+        call: impl FnOnce(&Router, Completion) -> Result<(), UnknownMethod>,
     ) -> Result<Option<Vec<u8>>, UnknownMethod> {
         let router = Router::new().with("Tells", Arc::new(Tells));
         let (waits, done) = Call::pair();
-        call(&router, ReplySlot::new(move |answer| done.complete(answer)))?;
+        call(&router, Completion::new(move |answer| done.complete(answer)))?;
         Ok(waits.wait())
     }
 

@@ -56,7 +56,7 @@
 //! | a new cluster from a backup, or after a lost majority | [`restore`], [`recover`] |
 //!
 //! The remaining public items are the argument and result types of the items above. Items that are hidden from this
-//! documentation either serve Oarlock's other crates, or were documented in an earlier release and still work.
+//! documentation serve Oarlock's other crates.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -78,13 +78,13 @@ pub use node::Node;
 pub use oarlock_raft::{
     Change, ChangeError, Cluster, ComparedReplica, Comparison, Configuration, Consistency, Digest,
     Digester, Entry, EntryId, EstablishError, Frozen, HealthIssue, Index, Leadership,
-    LeadershipTransferError, LeaseReads, OpenError, Options, PeerId, PeerStatus, Peers, Raft,
+    LeadershipTransferError, OpenError, Options, PeerId, PeerStatus, Peers, Raft,
     ReadError, Replicated, ReplicatedOptions, RestoreError, RoleName, Room, Snapshot,
     SnapshotError, StateMachine, StateView, Status, Stopped, SubmitError, TakeSnapshotError, Term,
     Verdict, VerifyError,
 };
 #[doc(hidden)]
-pub use oarlock_raft::{ChangeState, HandOverError};
+pub use oarlock_raft::ChangeState;
 pub use oarlock_rpc::codec::{self, CodecError, Wire};
 pub use oarlock_rpc::tcp::Secret;
 #[doc(hidden)]

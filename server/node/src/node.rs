@@ -23,7 +23,6 @@ mod level;
 mod own_transport;
 
 use std::fmt;
-use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,17 +70,6 @@ impl<M: StateMachine> fmt::Debug for Node<M> {
             .field("address", &self.server.as_ref().map(TcpServer::local_addr))
             .field("raft", self.replicated.raft())
             .finish_non_exhaustive()
-    }
-}
-
-// For compatibility with programs that call the methods of `Replicated` directly on a node. New code should use
-// `Node::replicated`.
-#[doc(hidden)]
-impl<M: StateMachine> Deref for Node<M> {
-    type Target = Replicated<M>;
-
-    fn deref(&self) -> &Replicated<M> {
-        &self.replicated
     }
 }
 

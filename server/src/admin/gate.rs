@@ -8,7 +8,7 @@ use oarlock_kvserver::resp::{AdminRight, Claim, FrontEnd, NotAllowed, Visitor};
 use oarlock_kvserver::{KV_REQUEST, KV_STATUS, KvReply};
 use oarlock_raft::{ChangeError, VerifyState};
 use oarlock_rpc::tcp::{Admission, Caller};
-use oarlock_rpc::{Denial, Method, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_rpc::{Denial, Method, Completion, Service, UnknownMethod, codec};
 use oarlock_shards::node::{GROUPS_CALL, GROUPS_OVERVIEW, GroupChange, GroupsCall, GroupsReply};
 use parking_lot::Mutex;
 
@@ -110,7 +110,7 @@ struct Guarded {
 }
 
 impl Service for Guarded {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         match self.check(method, args) {
             Ok(args) => return self.pass_on(method, &args, reply),
             Err(NotAllowed::NeedsPassword) if self.is_trusted() => {
@@ -124,7 +124,7 @@ impl Service for Guarded {
 }
 
 impl Guarded {
-    fn pass_on(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn pass_on(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if self.front.is_replaced() && is_clerk_write(method, args) {
             // If this is a retry, the clerk still knows that an earlier attempt may have been executed.
             reply.deny(Denial::new(FENCED));

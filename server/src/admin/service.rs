@@ -7,7 +7,7 @@ use std::sync::Arc;
 use oarlock_kvserver::{KV_STATUS, KvServer, Level, MemberStatus, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState, PeerId, Peers, Raft};
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::{Completion, Method, Service, UnknownMethod};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{FIRST, ShardedNode};
 use oarlock_sync::threads::Thread;
@@ -37,7 +37,7 @@ pub(crate) struct NodeService {
 }
 
 impl Service for NodeService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method == CLUSTER.name {
             self.gather(&self.server, reply);
         } else if method == GROUP.name {
@@ -115,7 +115,7 @@ impl NodeService {
         &self,
         method: &str,
         args: &[u8],
-        reply: ReplySlot,
+        reply: Completion,
     ) -> Result<(), UnknownMethod> {
         let begin =
             |wanted, reply| self.backups.begin(&self.groups, self.cluster_id, wanted, reply);
@@ -151,7 +151,7 @@ impl NodeService {
 
     /// Advances a membership change by one step, if the new nodes support the cluster's feature level and have enough
     /// memory. The `oarlock member` command repeats its request for each step.
-    fn change(&self, request: ChangeRequest, reply: ReplySlot) {
+    fn change(&self, request: ChangeRequest, reply: Completion) {
         let leads = self.server.replicated().leader().1 == Some(self.me);
         let Some(admission) = MemberCheck::of(&self.server, &request.change).filter(|_| leads)
         else {
@@ -169,7 +169,7 @@ impl NodeService {
     }
 
     /// Replies with the reason why `change` may not add its nodes, if they lack the feature level or the memory.
-    fn explain_admission(&self, change: &Change, reply: ReplySlot) {
+    fn explain_admission(&self, change: &Change, reply: Completion) {
         let answer = |why| reply.complete(codec::encode(&AdmitReply(why)).ok());
         match MemberCheck::of(&self.server, change) {
             Some(admission) => admission
@@ -179,7 +179,7 @@ impl NodeService {
     }
 
     /// Probes the new addresses of moved members, or forwards the request to the leader.
-    fn reach(&self, request: ReachRequest, reply: ReplySlot) {
+    fn reach(&self, request: ReachRequest, reply: Completion) {
         let (_, leader) = self.server.replicated().leader();
         if let Some(leader) = leader.filter(|&leader| leader != self.me && !request.forwarded)
             && let Some(end) = self.raft().end_to(leader)
@@ -205,7 +205,7 @@ impl NodeService {
 
     /// Asks all peers of `member` for their status at once, and replies when the last has answered
     /// or timed out.
-    fn gather(&self, member: &KvServer, reply: ReplySlot) {
+    fn gather(&self, member: &KvServer, reply: Completion) {
         let own = member.status();
         let cluster = self.cluster_without_members();
         let peers = member.replicated().raft().ends();
@@ -218,7 +218,7 @@ impl NodeService {
 
     /// Like [`gather`](Self::gather), for a `group` of which this node may have no replica, or a stale one. The
     /// membership is taken from the most up-to-date replica.
-    fn gather_group(&self, group: GroupId, reply: ReplySlot) {
+    fn gather_group(&self, group: GroupId, reply: Completion) {
         // At feature level 1, every node has a replica of every group, and other nodes may not support `Node.Replica`.
         if (group == FIRST || self.server.level() < Level::TWO)
             && let Some(member) = self.groups.member_of(group)
@@ -256,7 +256,7 @@ impl NodeService {
     }
 
     /// Like [`gather`](Self::gather), for the nodes' levels.
-    fn gather_levels(&self, reply: ReplySlot) {
+    fn gather_levels(&self, reply: Completion) {
         let me = self.me.0;
         let own = self.levels();
         ask_all(&self.raft().ends(), LEVELS, &Ask, move |mut levels| {
@@ -271,7 +271,7 @@ impl NodeService {
 }
 
 /// Advances a membership change by one step, or forwards it to the leader.
-fn advance_change(groups: &ShardedNode, request: ChangeRequest, reply: ReplySlot) {
+fn advance_change(groups: &ShardedNode, request: ChangeRequest, reply: Completion) {
     let raft = groups.first().replicated().raft();
     let outcome = groups.pursue_change(&request.change);
 
@@ -291,7 +291,7 @@ fn answer_status(
     mut cluster: ClusterStatus,
     members: &[MemberStatus],
     mut statuses: BTreeMap<u64, NodeStatus>,
-    reply: ReplySlot,
+    reply: Completion,
 ) {
     let report = |member: &MemberStatus| MemberReport {
         id: member.id.0,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use oarlock_kvserver::resp::{FrontEnd, Store};
 use oarlock_raft::Raft;
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::{Method, Completion, Service, UnknownMethod};
 use serde::{Deserialize, Serialize};
 
 use super::messages::Ask;
@@ -38,7 +38,7 @@ pub(crate) struct UsageService {
 }
 
 impl Service for UsageService {
-    fn handle(&self, method: &str, _args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, _args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         let mut usage = Usage {
             cross_slot_commands: self.front.recent_cross_slot_commands(),
             is_cluster_enabled: self.store.settings().is_cluster_enabled(),

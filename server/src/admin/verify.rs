@@ -3,7 +3,7 @@
 use oarlock_kvserver::KvMachine;
 use oarlock_raft::{PeerId, Raft, Replicated, RoundId, VerifyState};
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Method, ReplySlot};
+use oarlock_rpc::{Method, Completion};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::ShardedNode;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub struct VerifyRequest {
 
 impl Wire for VerifyRequest {}
 
-pub(super) fn answer(node: &ShardedNode, request: VerifyRequest, reply: ReplySlot) {
+pub(super) fn answer(node: &ShardedNode, request: VerifyRequest, reply: Completion) {
     let state = node.member_of(request.group).map_or(VerifyState::NotLeader, |member| {
         member.replicated().pursue_verification(request.ticket)
     });
@@ -47,7 +47,7 @@ pub(crate) fn comparison_of(
         let request = VerifyRequest { group, ticket: None, forwarded: false };
         let state = member.pursue_verification(request.ticket);
         let leader = member.leader().1.map(PeerId::node);
-        reply_or_forward(request, &state, leader, &first, ReplySlot::new(drop));
+        reply_or_forward(request, &state, leader, &first, Completion::new(drop));
     }
 }
 
@@ -59,7 +59,7 @@ fn reply_or_forward(
     state: &VerifyState,
     leader: Option<PeerId>,
     first: &Raft,
-    reply: ReplySlot,
+    reply: Completion,
 ) {
     if *state == VerifyState::NotLeader
         && !request.forwarded

@@ -14,7 +14,7 @@ use oarlock_kvserver::resp::FrontEnd;
 use oarlock_kvserver::{KV_REQUEST, KvCall, Op};
 use oarlock_raft::Raft;
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::{Method, Completion, Service, UnknownMethod};
 use serde::{Deserialize, Serialize};
 
 use super::messages::Ask;
@@ -126,7 +126,7 @@ impl WriteCounter {
         codec::encode(&ConnectionNames(self.front.disconnect_named(is_wanted))).ok()
     }
 
-    fn gather(&self, reply: ReplySlot) {
+    fn gather(&self, reply: Completion) {
         let peers = self.raft.ends();
         let mut members: BTreeMap<_, _> = peers.keys().map(|peer| (peer.node().0, None)).collect();
         members.insert(self.raft.status().id.node().0, Some(self.own()));
@@ -138,7 +138,7 @@ impl WriteCounter {
 }
 
 impl Service for WriteCounter {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method == CLUSTER_WRITES.name {
             self.gather(reply);
         } else if method == NODE_WRITES.name {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use oarlock_raft::{CommittedState, PeerId};
-use oarlock_rpc::ReplySlot;
+use oarlock_rpc::Completion;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{FIRST, ShardedNode};
@@ -42,7 +42,7 @@ struct PinnedState {
     /// A random id, so that a request cannot accidentally match another pinned state on any node.
     number: u64,
     /// Sends requests for pieces to the state's thread, which exits when this sender is dropped.
-    piece_requests: Sender<(Position, ReplySlot)>,
+    piece_requests: Sender<(Position, Completion)>,
     sender_thread: Thread,
 }
 
@@ -63,7 +63,7 @@ impl Backups {
         node: &ShardedNode,
         cluster_id: u64,
         wanted: Wanted,
-        reply: ReplySlot,
+        reply: Completion,
     ) {
         // A node that has stopped does not answer.
         if let Some(begun) = self.try_begin(node, cluster_id, wanted) {
@@ -119,7 +119,7 @@ impl Backups {
     }
 
     /// Passes a request for a piece on to the thread of its state, which replies.
-    pub(crate) fn piece(&self, PieceRequest { number, position }: PieceRequest, reply: ReplySlot) {
+    pub(crate) fn piece(&self, PieceRequest { number, position }: PieceRequest, reply: Completion) {
         let mut pinned = self.0.lock();
         let unsent_reply = match pinned.iter().find(|state| state.number == number) {
             Some(state) => {
@@ -141,7 +141,7 @@ impl Backups {
 }
 
 /// Freezes or releases the commit index of a group, or forwards that call to the group's leader.
-pub(crate) fn step_commits(node: &ShardedNode, call: CommitsCall, reply: ReplySlot) {
+pub(crate) fn step_commits(node: &ShardedNode, call: CommitsCall, reply: Completion) {
     let Some(member) = node.member_of(call.group) else { return };
     let replicated = member.replicated();
     let last = match call.step {
@@ -171,7 +171,7 @@ pub(crate) fn step_commits(node: &ShardedNode, call: CommitsCall, reply: ReplySl
 pub(crate) fn relay(
     node: &ShardedNode,
     RelayRequest { donor, call }: &RelayRequest,
-    reply: ReplySlot,
+    reply: Completion,
 ) {
     if let Some(end) = node.first().replicated().raft().end_to(PeerId(*donor)) {
         let (method, args) = call.encode();
@@ -185,7 +185,7 @@ pub(crate) fn relay(
 /// refused with that reason. The backup cannot be refused earlier, because `BeginReply` has no variant for this reason.
 fn send_pieces(
     committed: Option<&CommittedState>,
-    requests: &Receiver<(Position, ReplySlot)>,
+    requests: &Receiver<(Position, Completion)>,
     on_damage: impl Fn(),
 ) {
     while let Ok((position, reply)) = requests.recv_timeout(IDLE_MAX) {
@@ -205,7 +205,7 @@ fn send_pieces(
     }
 }
 
-fn answer<T: Wire>(reply: ReplySlot, value: &T) {
+fn answer<T: Wire>(reply: Completion, value: &T) {
     match codec::encode(value) {
         Ok(bytes) => reply.reply(bytes),
         // Pieces are far smaller than the codec's limit, and so is each entry.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oarlock_rpc::tcp::{DialError, EndOptions, Secret, TcpEnd, try_connect};
-use oarlock_rpc::{Call, End as _, Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::{Call, End as _, Method, Completion, Service, UnknownMethod};
 use parking_lot::Mutex;
 
 use super::report::{Replies, Report, peer_of};
@@ -95,7 +95,7 @@ impl ReportService {
 }
 
 impl Service for ReportService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method != MEET.name {
             return Err(UnknownMethod(method.to_owned()));
         }

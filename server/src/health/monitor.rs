@@ -14,7 +14,7 @@ use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 use oarlock_kvserver::resp::{FrontEnd, Store};
 use oarlock_kvserver::{KvServer, Level, MemberRole};
 use oarlock_raft::PeerId;
-use oarlock_rpc::ReplySlot;
+use oarlock_rpc::Completion;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{Overview, ShardedNode, SlotOwnership};
 use oarlock_storage::inspect;
@@ -86,7 +86,7 @@ pub(crate) struct Monitor {
     /// A weak reference, because the front end holds the monitor.
     front: OnceLock<Weak<FrontEnd>>,
     /// The calls of `oarlock health` that wait for the next round.
-    askers: (Sender<ReplySlot>, Receiver<ReplySlot>),
+    askers: (Sender<Completion>, Receiver<Completion>),
 }
 
 impl Monitor {
@@ -250,7 +250,7 @@ impl Monitor {
     ///
     /// The result of the previous round could be stale. A script that stops nodes one after another must not be told
     /// that it is safe to continue based on reports from before its last stop.
-    pub(crate) fn answer_health(&self, reply: ReplySlot) {
+    pub(crate) fn answer_health(&self, reply: Completion) {
         if let Err(TrySendError::Full(reply)) = self.askers.0.try_send(reply) {
             reply.complete(serde_json::to_vec(&self.full_health()).ok());
         }
@@ -318,14 +318,14 @@ impl Monitor {
     }
 
     /// Prepares a round, before its requests are sent. Returns the waiting health requests that this round will answer.
-    pub(crate) fn begin_round(&self) -> Vec<ReplySlot> {
+    pub(crate) fn begin_round(&self) -> Vec<Completion> {
         let askers = self.askers.1.try_iter().collect();
         self.collect_notes();
         askers
     }
 
     /// Processes the results of the round that started at `began`, and answers its `askers`.
-    pub(crate) fn end_round(&self, began: Instant, askers: Vec<ReplySlot>) {
+    pub(crate) fn end_round(&self, began: Instant, askers: Vec<Completion>) {
         self.peers.end_round(began);
         let now = Instant::now();
         let mut view = self.view(now);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
+use oarlock_rpc::{Completion, Service, UnknownMethod, codec};
 
 use super::message::{self, REPORT, SCHEDULE_STATE, Sections, TLS_ADDRESS};
 use crate::backup::schedule::Schedule;
@@ -28,7 +28,7 @@ impl Reporter {
 }
 
 impl Service for Reporter {
-    fn handle(&self, method: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, _: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         let sections = self.sections();
         if method == REPORT.name {
             reply.reply(message::encode(&self.monitor.own_report(), &sections));

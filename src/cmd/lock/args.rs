@@ -36,7 +36,7 @@ pub(crate) struct Args {
     #[arg(last = true, required = true)]
     pub(super) command: Vec<OsString>,
     /// Run as the watchdog of the process with this id.
-    #[arg(long, alias = "keeper-of", hide = true)]
+    #[arg(long, hide = true)]
     pub(super) watchdog_of: Option<i32>,
     /// Become the command of the watchdog with this id.
     #[arg(long, hide = true)]

@@ -80,9 +80,6 @@ pub(crate) struct Args {
     /// node with an empty directory waits for the leader of an existing cluster.
     #[arg(long)]
     no_bootstrap: bool,
-    /// Another name for --no-bootstrap.
-    #[arg(long)]
-    founded: bool,
     /// The cluster's id; by default read from the directory, or derived from the members.
     #[arg(long)]
     cluster_id: Option<u64>,
@@ -104,7 +101,6 @@ pub(crate) struct Args {
     /// read. Accepted so that existing command lines keep working.
     #[arg(long, value_name = "MAX_DRIFT_PERCENT",
           value_parser = clap::value_parser!(u32).range(0..=50))]
-    pub(super) lease_reads: Option<u32>,
     /// A file whose first line is the password that clients must give (`AUTH`), until `ACL SETUSER`
     /// sets other passwords for the default user. `oarlock put`, `oarlock member` and similar
     /// commands need it too, except on this machine while the cluster has no users; `oarlock
@@ -167,7 +163,7 @@ impl Args {
         config.unix_socket = self.unix.config();
         config.shows_one_master = self.one_master;
         config.http_addr.clone_from(&self.http_addr);
-        config.may_bootstrap = !(self.no_bootstrap || self.founded);
+        config.may_bootstrap = !self.no_bootstrap;
         config.hold_level = self.hold_level.map(Level::new);
         config.password = self.password_file.as_deref().map(read_password).transpose()?;
         config.rescue_password =

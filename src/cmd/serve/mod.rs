@@ -28,11 +28,6 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     // Problems with the machine may be temporary, so they are detected later and get another exit code.
     let config =
         args.config()?.checked().map_err(|error| Failure(WRONG_USAGE, error.to_string()))?;
-    if args.lease_reads.is_some() {
-        log::warn!(
-            "--lease-reads has no effect: a leader always asks the other nodes before it answers a read"
-        );
-    }
     warn_of_ignored_variables(&config);
     open_files::raise();
     memory::start_trimming();

@@ -35,8 +35,6 @@ pub use new_directory::create_directory;
 pub use repair::repair;
 #[cfg(test)]
 pub(crate) use repair::repair_on;
-/// The former name of [`Salvage`].
-pub use salvage::Salvage as Remains;
 pub use salvage::{Repaired, Salvage};
 pub use scratch::Scratch;
 pub use snapshot::{SnapshotReport, inspect_snapshot, snapshot_bytes_in};

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use oarlock_kvserver::resp::{ParseLimits, Parser, Words};
+use oarlock_kvserver::resp::{ParseLimits, Parser, Arguments};
 
 /// Dialogue lines that are longer than this are left out of the seeds. Such lines fill large collections, which would
 /// make a seed slow to run.
@@ -65,7 +65,7 @@ pub(crate) fn release_dialogues() -> Vec<Vec<String>> {
 }
 
 /// The words of an inline command.
-pub(crate) fn words_of(line: &str) -> Words {
+pub(crate) fn words_of(line: &str) -> Arguments {
     let mut parser = Parser::new(ParseLimits::NORMAL);
     parser.feed(format!("{line}\r\n").as_bytes());
     parser.next_command().ok().flatten().unwrap_or_else(|| panic!("`{line}` is not a command"))

@@ -9,7 +9,7 @@ use oarlock::rpc::tcp::{
     Admission, Caller, Credentials, EndOptions, Identity, Listener, ServerOptions, TcpEnd,
     TcpServer,
 };
-use oarlock::rpc::{Denial, End, Method, ReplySlot, Service, UnknownMethod};
+use oarlock::rpc::{Denial, End, Method, Completion, Service, UnknownMethod};
 
 use super::secured::Node;
 use crate::support::certificates::Authority;
@@ -21,7 +21,7 @@ const ECHO: Method = Method::urgent("Test.Echo");
 struct EchoOnly;
 
 impl Service for EchoOnly {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method == ECHO.name {
             reply.reply(args.to_vec());
         } else {

@@ -17,7 +17,7 @@ use std::time::Duration;
 use oarlock_kvserver::sharding::KV_LONG_REQUEST;
 use oarlock_kvserver::{KV_REQUEST, KvReply};
 use oarlock_raft::{Connect, PeerId};
-use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_rpc::{Completion, End, Method, Service, UnknownMethod, codec};
 use parking_lot::Mutex;
 
 use super::local_groups::LocalGroups;
@@ -174,7 +174,7 @@ pub(super) struct MemberService {
 }
 
 impl Service for MemberService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         let call = split_trailer(args).filter(|_| method == MEMBER_CALL);
         let Some(((group, generation), original_method, args)) = call else {
             return Err(UnknownMethod(method.to_owned()));

@@ -301,12 +301,6 @@ impl Replayed {
         Ok(plan.incomplete.ranges().collect())
     }
 
-    /// Another name for [`merge`](Self::merge).
-    #[doc(hidden)]
-    pub fn unite(self, others: Vec<Self>) -> Merged {
-        self.merge(others)
-    }
-
     /// Copies the records in `slots` from `source`.
     fn copy_from(
         &mut self,

@@ -124,7 +124,3 @@ pub use crate::config::FIRST;
 pub use crate::controller::cluster::GroupChange;
 #[doc(hidden)]
 pub use crate::replicas::desired::REPLICAS_MAX;
-
-/// Another name for [`Merged`].
-#[doc(hidden)]
-pub type United = Merged;

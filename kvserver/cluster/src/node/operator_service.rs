@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_raft::PeerId;
-use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
+use oarlock_rpc::{Completion, Service, UnknownMethod, codec};
 use oarlock_sync::threads::Thread;
 
 use super::host::check_memory;
@@ -36,7 +36,7 @@ pub(super) struct OperatorService {
 }
 
 impl Service for OperatorService {
-    fn handle(&self, method: &str, args: &[u8], slot: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], slot: Completion) -> Result<(), UnknownMethod> {
         if method == GROUPS_OVERVIEW.name {
             answer_overview(Arc::clone(&self.groups), slot);
             return Ok(());
@@ -57,7 +57,7 @@ impl Service for OperatorService {
     }
 }
 
-fn begin_change(groups: Arc<LocalGroups>, settled: u64, change: GroupChange, slot: ReplySlot) {
+fn begin_change(groups: Arc<LocalGroups>, settled: u64, change: GroupChange, slot: Completion) {
     if let Err(reason) = check(&groups, &change) {
         return slot.complete(codec::encode(&GroupsReply(Err(Error::Invalid(reason)))).ok());
     }
@@ -67,7 +67,7 @@ fn begin_change(groups: Arc<LocalGroups>, settled: u64, change: GroupChange, slo
 }
 
 /// Sends `command` to the controller, and replies with a report.
-fn pass_on(groups: Arc<LocalGroups>, command: &ShardCommand, slot: ReplySlot) {
+fn pass_on(groups: Arc<LocalGroups>, command: &ShardCommand, slot: Completion) {
     Arc::clone(&groups).clients.call(FIRST, command, move |result| {
         let report = match result {
             Ok(ShardOutput::Placement(placement)) => Ok(report(&groups, placement)),
@@ -137,7 +137,7 @@ fn obstacle(node: PeerId, liveness: &Liveness) -> Option<String> {
 
 /// Replies with the [`Overview`]. A node is checked once more before it is reported as unreachable, because it may have
 /// started since the last poll.
-fn answer_overview(groups: Arc<LocalGroups>, slot: ReplySlot) {
+fn answer_overview(groups: Arc<LocalGroups>, slot: Completion) {
     let silent = groups.look(|input| groups.plan(input).silent_nodes());
     if silent.is_empty() {
         return slot.complete(codec::encode(&overview(&groups, &BTreeSet::new())).ok());

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use oarlock_kvserver::heartbeat::{Beat, Section, Topic};
 use oarlock_raft::Change;
-use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_rpc::{Method, Completion, Service, UnknownMethod, codec};
 use parking_lot::Mutex;
 
 use super::back_pressure::BACK_PRESSURE;
@@ -115,7 +115,7 @@ pub(super) struct ReportService {
 }
 
 impl Service for ReportService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method == BACK_PRESSURE.name {
             let server =
                 codec::decode(args).ok().and_then(|group| self.groups.server(GroupId(group)));

@@ -266,11 +266,6 @@ impl ShardedNode {
         self.groups.pursue_change(change)
     }
 
-    /// Whether every group's membership has converged after the last change of the cluster's nodes.
-    pub fn groups_have_same_members(&self) -> bool {
-        self.groups.have_groups_followed()
-    }
-
     /// Checks whether this node still belongs to other Raft groups, after it was removed from group 1, whose members
     /// are the cluster's nodes. Those groups may still need this node's vote to commit its removal.
     ///

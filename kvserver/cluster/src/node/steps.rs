@@ -14,7 +14,7 @@ use std::time::Instant;
 use oarlock_kvserver::{Level, NodeMistake};
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::{Completion, End, Method, Service, UnknownMethod};
 use serde::{Deserialize, Serialize};
 
 use super::local_groups::LocalGroups;
@@ -187,7 +187,7 @@ pub(super) struct RelayService {
 }
 
 impl Service for RelayService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method != RELAY.name {
             return Err(UnknownMethod(method.to_owned()));
         }

@@ -471,14 +471,6 @@ impl LsmTree {
         self.set_parts(self.older.sections_in(snapshot.parts()))
     }
 
-    /// Like [`rebase_on`](Self::rebase_on), for a snapshot of the kept parts and `section`.
-    #[deprecated(note = "use `rebase_on`")]
-    pub fn rebase(&mut self, section: Section) -> Box<dyn Send> {
-        let mut parts = self.older.parts[..self.older.kept].to_vec();
-        parts.push(vec![section]);
-        self.set_parts(parts)
-    }
-
     fn set_parts(&mut self, parts: Vec<Vec<Section>>) -> Box<dyn Send> {
         let frozen = self.older.frozen.split_off(take(&mut self.tables_being_saved));
         let replaced =

@@ -27,7 +27,7 @@ pub use super::selection::Selection;
 pub const HOLD: Duration = Duration::from_millis(500);
 
 /// How long the feed retains events. `BYTES_MAX` also limits their size, not counting the latest entry.
-pub const AGE_MAX: Duration = Duration::from_secs(60);
+pub const FEED_AGE_MAX: Duration = Duration::from_secs(60);
 const BYTES_MAX: usize = 16 << 20;
 
 /// An active reader is expected to poll again within this time, even after an outage.
@@ -427,7 +427,7 @@ impl ChangeFeed {
         }
         let awaits_readers = state.kept_until.is_some_and(|until| now < until);
         while !awaits_readers
-            && state.events.front().is_some_and(|(time, _)| *time + AGE_MAX <= now)
+            && state.events.front().is_some_and(|(time, _)| *time + FEED_AGE_MAX <= now)
         {
             state.forget_oldest();
         }
@@ -609,7 +609,7 @@ mod tests {
     fn old_events_are_retained_after_an_outage_until_readers_can_return() {
         let change_feed = ChangeFeed::default();
         change_feed.append(written(1, 1));
-        let end = Instant::now() + 2 * AGE_MAX;
+        let end = Instant::now() + 2 * FEED_AGE_MAX;
         change_feed.await_readers(end);
         change_feed.expire(end);
         assert_eq!(span(&change_feed.read(Some(0))), (0, vec![1], 1));
@@ -622,7 +622,7 @@ mod tests {
     fn a_reader_sees_a_gap_after_events_expire_or_a_snapshot_is_restored() {
         let change_feed = ChangeFeed::default();
         change_feed.append(written(3, 1));
-        change_feed.expire(Instant::now() + AGE_MAX);
+        change_feed.expire(Instant::now() + FEED_AGE_MAX);
         change_feed.append(written(4, 1));
         assert_eq!(span(&change_feed.read(Some(3))), (3, vec![4], 4));
         assert_eq!(span(&change_feed.read(Some(2))), (4, vec![], 4));

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded, select, unbounded};
 use oarlock_raft::{PeerId, Peers};
-use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_rpc::{Completion, Method, Service, UnknownMethod, codec};
 use oarlock_sync::threads::Thread;
 
 use super::server_state::FrontEnd;
@@ -55,7 +55,7 @@ pub struct Exchange {
 /// A cluster query of another node.
 struct Asked {
     questions: Vec<Question>,
-    reply: ReplySlot,
+    reply: Completion,
     /// The time at which the asking node stops waiting.
     deadline: Instant,
 }
@@ -248,7 +248,7 @@ impl Section for Exchange {
 }
 
 impl Service for Exchange {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method == ANNOUNCE.name {
             let is_taken = codec::decode(args).map(|it| self.take_announcement(it));
             reply.complete(

@@ -62,8 +62,6 @@ mod stream;
 mod tests;
 mod visitor;
 
-#[expect(deprecated, reason = "programs that were written for earlier releases name it")]
-pub use crate::deprecated::Line;
 pub use blocking::{Connection, Flow};
 pub(crate) use commands::table::front_end_command_of;
 pub use exchange::Exchange;
@@ -71,7 +69,7 @@ pub use first_users::FirstUsers;
 pub use listener::{RespListener, RespTls};
 pub use naming::MasterNaming;
 pub use oarlock_keyspace::Protocol;
-pub use oarlock_keyspace::commands::Arguments as Words;
+pub use oarlock_keyspace::commands::Arguments;
 pub use parse::{ParseLimits, Parser, ProtocolError};
 pub use released_reply::{Reply, Writer};
 #[doc(hidden)]
@@ -97,8 +95,6 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::promise;
 use oarlock_sync::threads::ThreadSupervisor;
 
-#[expect(deprecated, reason = "`Store::line` makes one")]
-use crate::deprecated::RequestLine;
 use crate::error::{BatchDone, BatchResult, ExecuteError};
 pub use crate::error::{CaughtUp, Done};
 use crate::key_counts::KeyCounts;
@@ -232,13 +228,6 @@ pub trait Store: Send + Sync + 'static {
     #[doc(hidden)]
     fn thread_supervisor(&self) -> Option<ThreadSupervisor> {
         None
-    }
-
-    /// A queue whose requests are executed one at a time, in the order of their arrival.
-    #[deprecated(note = "the front end does not need it; an implementation may leave it out")]
-    #[expect(deprecated, reason = "this makes one")]
-    fn line(self: Arc<Self>) -> Box<dyn Line> {
-        Box::new(RequestLine::new(move |ops, done| self.execute_with(ops, done)))
     }
 
     /// The settings as far as this node has applied them. Must not block. By default none is changed.

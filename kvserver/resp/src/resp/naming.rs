@@ -14,7 +14,7 @@ use std::task::Wake;
 use std::time::{Duration, Instant};
 
 use oarlock_raft::{PeerId, Peers, Term};
-use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_rpc::{Method, Completion, Service, UnknownMethod, codec};
 use parking_lot::Mutex;
 
 use self::chooser::Chooser;
@@ -234,7 +234,7 @@ impl Section for MasterNaming {
 }
 
 impl Service for MasterNaming {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method != NOTICE.name {
             return Err(UnknownMethod(method.to_owned()));
         }

@@ -542,14 +542,6 @@ impl FrontEnd {
 
 /// Monitoring.
 impl FrontEnd {
-    /// Provides the cluster's health for `INFO` and `CLUSTER` to show, and for `SENTINEL` to use.
-    ///
-    /// `source` runs on an event loop for each such command, and must not block. Only the first
-    /// call has an effect.
-    pub fn show_health_of(&self, source: impl Fn() -> HealthSummary + Send + Sync + 'static) {
-        self.follow_health(source, || false);
-    }
-
     /// Like [`show_health_of`](Self::show_health_of). `is_cut_off` tells whether a group has a leader that this node
     /// has not reached for longer than an election takes. It runs at every heartbeat, so it must be cheap.
     #[doc(hidden)]

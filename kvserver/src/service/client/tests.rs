@@ -180,26 +180,6 @@ fn client_may_be_dropped_in_its_own_callback() {
 }
 
 #[virtual_time::test]
-#[expect(deprecated, reason = "the deprecated queue must keep working")]
-fn requests_on_an_ordered_queue_are_executed_in_order_even_if_a_message_is_lost() {
-    let cluster = Cluster::new(3, KvOptions::default());
-    let client = disturbed_client(&cluster, |_, _, _, done| drop(done));
-    let (sender, found) = unbounded();
-    let mut line = client.line();
-    for n in 0..20 {
-        let sender = sender.clone();
-        line.execute_with(append("k", &format!("{n};")), move |result| {
-            sender.send(result).unwrap();
-        });
-    }
-    drop((sender, line));
-
-    assert!(collect_results(&found, 20).iter().all(Result::is_ok));
-    let value = text(&client.execute(get("k")).unwrap()[0]);
-    assert!(value.split_terminator(';').eq((0..20).map(|n| n.to_string())), "{value}");
-}
-
-#[virtual_time::test]
 fn a_follower_that_hears_its_leader_reports_it_as_busy_when_replies_are_lost() {
     let cluster = Cluster::new(3, steady());
     let client = disturbed_client(&cluster, |_, _, _, done| drop(done));

@@ -113,7 +113,7 @@ fn seconds_until(reader: &Arc<FeedReader>, condition: impl Fn() -> bool) -> u64 
         if condition() {
             return began.elapsed().as_secs();
         }
-        assert!(began.elapsed() < AGE_MAX * 2, "the reader never skips the missed events");
+        assert!(began.elapsed() < FEED_AGE_MAX * 2, "the reader never skips the missed events");
         thread::sleep(Duration::from_millis(100));
     }
 }
@@ -156,13 +156,13 @@ fn a_long_outage_does_not_shorten_the_wait_for_a_lagging_replica() {
 fn a_replica_that_lacks_the_events_is_not_polled_again_during_the_wait() {
     let restarted = Restarted::after(Duration::ZERO);
     let reader = reader_for(Arc::clone(&restarted) as Arc<dyn End>, Replica::Refusing, None);
-    assert_eq!(run_with_subscriber(&reader), (AGE_MAX.as_secs(), true));
+    assert_eq!(run_with_subscriber(&reader), (FEED_AGE_MAX.as_secs(), true));
     assert_eq!(restarted.polls.load(Ordering::SeqCst), 1);
 }
 
 #[virtual_time::test]
 fn a_gateway_waits_for_a_connected_replica_as_long_as_it_may_have_the_events() {
-    let expected = AGE_MAX.as_secs()..=(AGE_MAX + CALL_TIMEOUT).as_secs();
+    let expected = FEED_AGE_MAX.as_secs()..=(FEED_AGE_MAX + CALL_TIMEOUT).as_secs();
     for other in [Replica::Congested, Replica::Transferring, Replica::Refusing] {
         let seconds = seconds_until_gap(other, None);
         assert!(expected.contains(&seconds), "{other:?}: {seconds} s");

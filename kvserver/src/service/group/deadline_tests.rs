@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 
 use oarlock_keyspace::Answers;
-use oarlock_rpc::{Completion, End, Method, ReplySlot, codec};
+use oarlock_rpc::{Completion, End, Method, codec};
 use parking_lot::Mutex;
 
 use super::*;
@@ -78,7 +78,7 @@ fn a_node_tells_a_gateway_of_a_transfer_between_itself_and_the_leader() {
     for (is_transferring, expected) in [(false, Workload::Usual), (true, Workload::Working)] {
         let (client, _leader) = start(is_transferring);
         let (sender, reply) = channel();
-        client.tell_workload(false, false, ReplySlot::new(move |it| _ = sender.send(it)));
+        client.tell_workload(false, false, Completion::new(move |it| _ = sender.send(it)));
         assert_eq!(reply.recv().unwrap(), codec::encode(&expected).ok());
     }
 }
@@ -89,7 +89,7 @@ fn the_deadline_clock_of_a_throttled_gateway_stops_only_while_the_leader_can_ser
         let (client, leader) = start(false);
         leader.cannot_serve.store(cannot_serve, Ordering::SeqCst);
         let (sender, reply) = channel();
-        client.tell_workload(false, true, ReplySlot::new(move |it| _ = sender.send(it)));
+        client.tell_workload(false, true, Completion::new(move |it| _ = sender.send(it)));
         assert_eq!(reply.recv().unwrap(), codec::encode(&expected).ok());
     }
 }
@@ -102,7 +102,7 @@ fn a_node_tells_a_gateway_that_it_waits_for_a_slow_command_of_another_group() {
         leader.cannot_serve.store(cannot_serve, Ordering::SeqCst);
         client.context.long_work.note_working_leader();
         let (sender, reply) = channel();
-        client.tell_workload(false, false, ReplySlot::new(move |it| _ = sender.send(it)));
+        client.tell_workload(false, false, Completion::new(move |it| _ = sender.send(it)));
         assert_eq!(reply.recv().unwrap(), codec::encode(&expected).ok());
     }
 }

@@ -13,7 +13,7 @@ use oarlock_front_end::listeners::change_feed::{FeedBatch, Selection};
 use oarlock_front_end::listeners::interest::Interest;
 use oarlock_keyspace::{Op, SizeLimits};
 use oarlock_raft::{PeerId, Vouch};
-use oarlock_rpc::{Lane, ReplySlot, codec};
+use oarlock_rpc::{Lane, Completion, codec};
 use oarlock_sessions::table::ClientId;
 use serde::de::{Deserialize, Deserializer, SeqAccess, Visitor};
 
@@ -142,9 +142,9 @@ impl GroupClient {
     /// `Workload::for_sender`). The node also delays a request while it waits for a slow command of another group,
     /// because it replies to a change of settings only when all groups have that change. The leader of this group may
     /// know nothing of that command.
-    pub fn tell_workload(&self, is_paused: bool, is_throttled: bool, reply: ReplySlot) {
+    pub fn tell_workload(&self, is_paused: bool, is_throttled: bool, reply: Completion) {
         let is_delayed = is_throttled || self.context.is_working_long();
-        let reply = ReplySlot::new(move |bytes: Option<Vec<u8>>| {
+        let reply = Completion::new(move |bytes: Option<Vec<u8>>| {
             let workload = bytes.as_deref().and_then(decode::<Workload>);
             reply.complete(workload.and_then(|it| codec::encode(&it.for_sender(is_delayed)).ok()));
         });

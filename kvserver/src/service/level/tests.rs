@@ -9,7 +9,7 @@ use oarlock_keyspace::{Answer, Level, Op, OpError};
 use oarlock_labrpc::Network;
 use oarlock_raft::{Change, Cluster, Configuration, Options, PeerId};
 use oarlock_rpc::codec::assert_encoded;
-use oarlock_rpc::{End, ReplySlot, Router, Service, UnknownMethod};
+use oarlock_rpc::{End, Completion, Router, Service, UnknownMethod};
 use oarlock_storage::MemoryPersister;
 
 use super::manager::{LevelManager, LevelSource};
@@ -98,7 +98,7 @@ enum Build {
 struct WithoutLevels(Router);
 
 impl Service for WithoutLevels {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method == KV_LEVEL.name {
             return Ok(());
         }

@@ -190,19 +190,6 @@ fn a_small_put_is_a_small_entry() {
 }
 
 #[test]
-#[expect(deprecated, reason = "logs of earlier releases have such requests")]
-fn naming_a_predecessor_keeps_the_sequence_number() {
-    let client = ClientId::random(0);
-    let mut request: Request = Request { client, seq: 70_000, acked_below: 1, ops: vec![] };
-    assert_eq!((request.number(), request.behind()), (70_000, None));
-    for other in [Some(69_999), Some(4_465), None] {
-        request.place_behind(other);
-        assert_eq!((request.number(), request.behind()), (70_000, other));
-    }
-    assert_eq!(request.seq, 70_000);
-}
-
-#[test]
 fn client_ids_are_unique() {
     let ids: std::collections::BTreeSet<_> = (0..1000).map(|_| ClientId::random(0).nonce).collect();
     assert_eq!(ids.len(), 1000);

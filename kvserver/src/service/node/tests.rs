@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use oarlock_keyspace::users::User;
 use oarlock_keyspace::{Answer, Answers, Batch, Callers, Level, LoginCheck, Op, OpError, Protocol};
-use oarlock_rpc::{Completion, ReplySlot, Service as _, codec};
+use oarlock_rpc::{Completion, Service as _, codec};
 
 use crate::KvServer;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
@@ -107,7 +107,7 @@ fn a_leader_with_an_unapplied_level_raise_serves_no_call_whose_metadata_was_remo
     let (cluster, release) = cluster_before_its_raise();
     let call = request_by_deleted_user(get("k")).encode_forwarded(Level::TWO).unwrap();
     let (sender, replies) = mpsc::channel();
-    let reply = ReplySlot::new(move |reply: Option<Vec<u8>>| sender.send(reply).unwrap());
+    let reply = Completion::new(move |reply: Option<Vec<u8>>| sender.send(reply).unwrap());
     cluster.servers[cluster.leader()].services().handle(KV_REQUEST.name, &call, reply).unwrap();
     drop(release);
 

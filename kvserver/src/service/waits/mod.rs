@@ -17,7 +17,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use oarlock_front_end::listeners::{Listeners, Waiter};
 use oarlock_keyspace::commands::{Attempt, DATA_COMMANDS, Finding, WaitingCall};
 use oarlock_keyspace::{Bytes, Protocol};
-use oarlock_rpc::{ReplySlot, codec};
+use oarlock_rpc::{Completion, codec};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
@@ -44,7 +44,7 @@ enum State {
 }
 
 enum Event {
-    Call(WaitCall, ReplySlot),
+    Call(WaitCall, Completion),
     /// The clerk with this ticket was woken, and should make an attempt.
     Woken(u64),
     Close,
@@ -52,7 +52,7 @@ enum Event {
 
 impl Waits {
     /// Handles a clerk's call, without blocking.
-    pub(crate) fn serve(&self, node: &Node, call: WaitCall, slot: ReplySlot) {
+    pub(crate) fn serve(&self, node: &Node, call: WaitCall, slot: Completion) {
         // A node without a leader receives no writes, and could never wake the clerk. So tell the clerk to wait at
         // another node.
         let (_, leader) = node.replicated.leader();
@@ -136,7 +136,7 @@ struct WaitingClerk {
     waiter: Waiter,
     bytes: usize,
     /// The call of the sleeping clerk.
-    held: Option<ReplySlot>,
+    held: Option<Completion>,
     /// When the held call gets its reply. If no call is held, when the clerk is removed from the queue.
     deadline: Instant,
 }
@@ -159,7 +159,7 @@ impl WaitingClerks {
         }
     }
 
-    fn on_call(&mut self, WaitCall { ticket, step }: WaitCall, slot: ReplySlot) {
+    fn on_call(&mut self, WaitCall { ticket, step }: WaitCall, slot: Completion) {
         let (clerk, attempt) = match (step, self.remove(ticket)) {
             (WaitStep::Join(arguments), _) => match self.join(ticket, &arguments) {
                 Some((clerk, attempt)) => (clerk, Some(attempt)),
@@ -246,7 +246,7 @@ impl WaitingClerks {
     }
 }
 
-fn reply(slot: ReplySlot, reply: WaitReply) {
+fn reply(slot: Completion, reply: WaitReply) {
     slot.complete(codec::encode(&reply).ok());
 }
 

@@ -5,7 +5,7 @@ use super::*;
 
 fn call(clerks: &mut WaitingClerks, step: WaitStep) -> Receiver<WaitReply> {
     let (sender, reply) = unbounded();
-    let slot = ReplySlot::new(move |bytes: Option<Vec<u8>>| {
+    let slot = Completion::new(move |bytes: Option<Vec<u8>>| {
         if let Some(bytes) = bytes {
             sender.send(codec::decode(&bytes).unwrap()).unwrap();
         }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::{Receiver, Sender};
 use oarlock_raft::{Replicated, SubmitError};
-use oarlock_rpc::ReplySlot;
+use oarlock_rpc::Completion;
 use oarlock_sync::threads::Thread;
 
 use super::collect::Collector;
@@ -32,7 +32,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(10);
 /// A message to the scheduler's thread.
 pub(super) enum Notice {
     /// A worker asks for a task.
-    Request(TaskRequest, ReplySlot),
+    Request(TaskRequest, Completion),
     /// The process with this id has disconnected.
     Disconnected(u64),
     /// This coordinator has become the leader, or has ceased to be.
@@ -40,7 +40,7 @@ pub(super) enum Notice {
     /// The collector has finished, with this event as its result.
     Collected(Event),
     /// Another coordinator asks to be notified, through this reply, once this coordinator knows that the job has ended.
-    AwaitEnd(ReplySlot),
+    AwaitEnd(Completion),
     /// The program is about to exit, and waits on this channel. The scheduler drops the sender once the workers have
     /// been told that the job has ended.
     Dismiss(Sender<()>),
@@ -70,7 +70,7 @@ pub(super) struct Scheduler {
     /// Whether the user has been warned that the log refuses entries.
     has_warned: bool,
     /// The open [`Notice::AwaitEnd`] calls of other coordinators.
-    awaiting_end: Vec<ReplySlot>,
+    awaiting_end: Vec<Completion>,
     /// The warnings of tasks that have been logged.
     task_warnings: BTreeSet<String>,
 }
@@ -165,7 +165,7 @@ impl Scheduler {
         }
     }
 
-    fn receive_request(&mut self, request: TaskRequest, reply: ReplySlot, batch: &mut Batch) {
+    fn receive_request(&mut self, request: TaskRequest, reply: Completion, batch: &mut Batch) {
         let TaskRequest { worker, name, address, report } = request;
         let request = self.workers.open_request(worker, reply);
         let state = self.setup.state.clone();

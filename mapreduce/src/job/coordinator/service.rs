@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Once;
 
 use crossbeam_channel::Sender;
-use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
+use oarlock_rpc::{Completion, Service, UnknownMethod, codec};
 
 use super::scheduler::Notice;
 use crate::job::message::{AWAIT_END, DESCRIBE, Description, NEXT, Recipe};
@@ -52,7 +52,7 @@ impl JobService {
 }
 
 impl Service for JobService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method == DESCRIBE.name {
             reply.reply(self.describe(args));
         } else if method == NEXT.name {

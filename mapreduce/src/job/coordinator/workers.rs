@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
-use oarlock_rpc::{ReplySlot, codec};
+use oarlock_rpc::{Completion, codec};
 
 use crate::job::message::{PARKED_MAX, TaskReply};
 use crate::job::rules::WorkerId;
@@ -22,7 +22,7 @@ pub(super) struct OpenRequest {
     pub(super) worker: WorkerId,
     /// At this time the worker is told to ask again.
     expires_at: Instant,
-    reply: ReplySlot,
+    reply: Completion,
 }
 
 /// A pending shutdown: the program is waiting until the workers have been told that the job has
@@ -49,7 +49,7 @@ pub(super) struct Workers {
 
 impl Workers {
     /// Notes that `worker` has asked for a task.
-    pub(super) fn open_request(&mut self, worker: WorkerId, reply: ReplySlot) -> OpenRequest {
+    pub(super) fn open_request(&mut self, worker: WorkerId, reply: Completion) -> OpenRequest {
         self.present.insert(worker);
         self.disconnected.remove(&worker.process);
         OpenRequest { worker, expires_at: Instant::now() + PARKED_MAX, reply }

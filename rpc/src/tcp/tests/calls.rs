@@ -128,7 +128,7 @@ fn a_completion_may_start_the_next_call() {
 fn a_handler_may_start_calls_of_its_own() {
     struct Forward(TcpEnd);
     impl Service for Forward {
-        fn handle(&self, _: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        fn handle(&self, _: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
             self.0.start(ECHO, args.to_vec(), reply);
             Ok(())
         }

@@ -13,7 +13,7 @@ use crate::tcp::{frame, handshake};
 struct SlowReader(AtomicBool);
 
 impl Service for SlowReader {
-    fn handle(&self, _: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, _: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if args.len() > 1000 {
             let started = Instant::now();
             while !self.0.load(Ordering::SeqCst) && started.elapsed() < WAIT_TIMEOUT {

@@ -20,10 +20,10 @@ const PIECE_TIME: Duration = Duration::from_millis(100);
 
 /// Echoes every call but [`KEEP`], which it leaves open.
 #[derive(Default)]
-struct HoldingService(Mutex<Vec<ReplySlot>>);
+struct HoldingService(Mutex<Vec<Completion>>);
 
 impl Service for HoldingService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method == KEEP.name {
             self.0.lock().push(reply);
         } else {

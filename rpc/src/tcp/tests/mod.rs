@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::{EndOptions, Identity, Secret, ServerOptions, TcpEnd, TcpServer};
-use crate::{Completion, End, Method, ReplySlot, Service, UnknownMethod};
+use crate::{Completion, End, Method, Service, UnknownMethod};
 
 const CLUSTER: u64 = 7;
 /// How long a test waits for something that should happen at once. The machine may be busy.
@@ -43,12 +43,12 @@ fn node(node_id: u64) -> Identity {
 /// A service that echoes `Test.Echo` calls, and keeps the reply slots of `Test.Keep` calls.
 #[derive(Default)]
 struct TestService {
-    kept: Mutex<Vec<(Vec<u8>, ReplySlot)>>,
+    kept: Mutex<Vec<(Vec<u8>, Completion)>>,
     hung_up: Mutex<Vec<u64>>,
 }
 
 impl Service for TestService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         match method {
             "Test.Echo" => reply.reply(args.to_vec()),
             "Test.Keep" => self.kept.lock().push((args.to_vec(), reply)),
@@ -64,7 +64,7 @@ impl Service for TestService {
 
 impl TestService {
     /// Waits until `count` slots are kept, and takes them.
-    fn take_kept(&self, count: usize) -> Vec<(Vec<u8>, ReplySlot)> {
+    fn take_kept(&self, count: usize) -> Vec<(Vec<u8>, Completion)> {
         eventually("the calls have arrived", || self.kept.lock().len() >= count);
         std::mem::take(&mut *self.kept.lock())
     }

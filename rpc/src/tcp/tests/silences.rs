@@ -21,7 +21,7 @@ const SHORT_SILENCE: Duration = Duration::from_millis(600);
 struct Recorder(Mutex<Vec<String>>);
 
 impl Service for Recorder {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         self.0.lock().push(method.to_owned());
         if method == "Test.Stall" {
             sleep(SHORT_SILENCE);

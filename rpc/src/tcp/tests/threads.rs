@@ -62,7 +62,7 @@ fn the_last_owner_may_be_a_completion_whose_time_is_up() {
 fn a_handler_may_shut_its_server_down() {
     struct SelfStopping(Mutex<Option<TcpServer>>);
     impl Service for SelfStopping {
-        fn handle(&self, _: &str, _: &[u8], _: ReplySlot) -> Result<(), UnknownMethod> {
+        fn handle(&self, _: &str, _: &[u8], _: Completion) -> Result<(), UnknownMethod> {
             drop(self.0.lock().take());
             Ok(())
         }

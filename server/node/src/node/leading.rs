@@ -8,7 +8,7 @@ use oarlock_raft::{
     StateMachine, SubmitError, Term,
 };
 use oarlock_rpc::codec::{self, CodecError, Wire};
-use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::{Method, Completion, Service, UnknownMethod};
 use oarlock_sync::threads::Thread;
 use serde::{Deserialize, Serialize};
 
@@ -39,9 +39,7 @@ pub(super) enum LeaderError {
     Unknown { id: Option<EntryId> },
 }
 
-/// The request for the read index. The fields exist only for compatibility, and are always sent as zeros. The current
-/// version ignores them, but a leader that runs an earlier version would count a request that carries its own `term` as
-/// a confirmation of its leadership.
+/// The request for the read index. Its fields are reserved: they are sent as zeros, and ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AskReadIndex {
     peer: PeerId,
@@ -124,7 +122,7 @@ impl LeaderError {
 pub(super) struct LeaderService<M: StateMachine>(pub(super) Replicated<M>);
 
 impl<M: StateMachine<Output: Wire>> Service for LeaderService<M> {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method == SUBMIT.name {
             self.submit(args, reply);
         } else if method == READ_INDEX.name {
@@ -149,7 +147,7 @@ impl<M: StateMachine<Output: Wire>> Service for LeaderService<M> {
 
 impl<M: StateMachine<Output: Wire>> LeaderService<M> {
     /// Replicates a forwarded command, and replies when it has been applied.
-    fn submit(&self, args: &[u8], reply: ReplySlot) {
+    fn submit(&self, args: &[u8], reply: Completion) {
         let command = match codec::decode::<M::Command>(args) {
             Ok(command) => command,
             Err(error) => {
@@ -176,7 +174,7 @@ impl<M: StateMachine<Output: Wire>> LeaderService<M> {
     fn start_change<R: Wire + Send + 'static>(
         &self,
         args: &[u8],
-        reply: ReplySlot,
+        reply: Completion,
         change: fn(&Raft, R) -> Changed,
     ) {
         let request = match codec::decode(args) {
@@ -223,7 +221,7 @@ fn encode_answer<T: Wire>(answer: &T) -> Result<Vec<u8>, CodecError> {
     Ok(encoded)
 }
 
-fn answer<T: Wire>(reply: ReplySlot, value: T) {
+fn answer<T: Wire>(reply: Completion, value: T) {
     match codec::encode(&value) {
         Ok(bytes) => reply.reply(bytes),
         Err(error) => log::error!(target: "CLNT", "cannot send a reply: {error}"),

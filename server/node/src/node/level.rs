@@ -20,9 +20,9 @@ impl<M: StateMachine> Node<M> {
     /// Asks all members for their [levels](Self::set_level), and returns the lowest. A command of that
     /// level can be submitted: every node that receives the log knows it.
     ///
-    /// Learners count too. A member that does not answer counts as 1, and so does a member that runs
-    /// Oarlock 0.1.0. The result therefore falls while a node is down; to keep a level once it is
-    /// reached, record it in your state with a command.
+    /// Learners count too. A member that does not answer counts as 1. The result therefore falls
+    /// while a node is down; to keep a level once it is reached, record it in your state with
+    /// a command.
     ///
     /// The call fails like a [`read`](Self::read) if there is no leader.
     pub fn lowest_level(&self) -> Result<u32, ReadError> {

@@ -110,27 +110,6 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         self.pursue(&command.0, true, deadline).result(command.0)
     }
 
-    /// Like [`execute`](Self::execute), but reports an unknown outcome as [`SubmitError::Unknown`]. The caller cannot
-    /// safely retry in that case, because a second call counts as a new command and could take effect in addition to
-    /// the first.
-    #[doc(hidden)]
-    pub fn submit_once(&self, command: M::Command) -> Result<M::Output, SubmitError> {
-        self.submit_once_until(command, oarlock_sync::deadline_in(self.timeout))
-    }
-
-    /// Like [`submit_once`](Self::submit_once), with a deadline.
-    #[doc(hidden)]
-    pub fn submit_once_until(
-        &self,
-        command: M::Command,
-        deadline: Instant,
-    ) -> Result<M::Output, SubmitError> {
-        self.number_and_pursue(command, deadline, drop).map_err(|error| match error {
-            ExecuteError::NotExecuted(error) => error,
-            ExecuteError::InDoubt(_) | ExecuteError::Forgotten => SubmitError::Unknown { id: None },
-        })
-    }
-
     fn last_applied(&self) -> Index {
         self.replicated.status().last_applied
     }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::{Method, Completion, Service, UnknownMethod};
 
 /// Replies with the node's level, as four bytes in little-endian order.
 pub(super) const STATED_LEVEL: Method = Method::urgent("Level.Stated");
@@ -25,7 +25,7 @@ impl StatedLevel {
 }
 
 impl Service for StatedLevel {
-    fn handle(&self, method: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, _: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if method != STATED_LEVEL.name {
             return Err(UnknownMethod(method.to_owned()));
         }

@@ -3,7 +3,7 @@
 //! The input is one byte that selects the limits, one byte that sets the length of the pieces, and
 //! the stream.
 
-use oarlock_kvserver::resp::{ParseLimits, Parser, ProtocolError, Words};
+use oarlock_kvserver::resp::{ParseLimits, Parser, ProtocolError, Arguments};
 
 use crate::input::{choose, joined, resp_array};
 use crate::test_data::{data_dialogues, words_of};
@@ -18,7 +18,7 @@ const LIMITS: [ParseLimits; 3] = [
 
 #[derive(Debug, PartialEq)]
 struct Parsed {
-    commands: Vec<Words>,
+    commands: Vec<Arguments>,
     error: Option<ProtocolError>,
 }
 

@@ -7,7 +7,7 @@ use oarlock_kvserver::resp::{Forwarder, NotAllowed, Store};
 use oarlock_kvserver::sharding::{FeedBatch, GroupClient, ServiceRequest};
 use oarlock_kvserver::{Answer, KvReply, Level};
 use oarlock_rpc::tcp::GatewayDetails;
-use oarlock_rpc::{Denial, ReplySlot, Service, URGENT_BYTES_MAX, UnknownMethod, codec};
+use oarlock_rpc::{Denial, Completion, Service, URGENT_BYTES_MAX, UnknownMethod, codec};
 
 use super::messages::{
     ANNOUNCE, BEAT, Beat, CHECK_PASSWORD, COMMAND, CROSS_SLOT, CallKind, ClusterKey,
@@ -66,9 +66,9 @@ impl GatewayService {
     }
 
     /// Wraps `reply`, so that the call counts as outstanding until it completes.
-    fn counted(&self, reply: ReplySlot) -> ReplySlot {
+    fn counted(&self, reply: Completion) -> Completion {
         let open_call = Arc::clone(&self.open_calls);
-        ReplySlot::with_denial(move |verdict| {
+        Completion::with_denial(move |verdict| {
             drop(open_call);
             match verdict {
                 Ok(outcome) => reply.complete(outcome),
@@ -77,7 +77,7 @@ impl GatewayService {
         })
     }
 
-    fn handle_beat(&self, args: &[u8], reply: ReplySlot) {
+    fn handle_beat(&self, args: &[u8], reply: Completion) {
         let Some((&VERSION, args)) = args.split_first() else {
             let release = env!("CARGO_PKG_VERSION");
             return reply.deny(Denial::new(format!(
@@ -105,13 +105,13 @@ impl GatewayService {
         }
     }
 
-    fn handle_group_call(&self, args: &[u8], reply: ReplySlot) {
+    fn handle_group_call(&self, args: &[u8], reply: Completion) {
         let Some((args, kind, group)) = split_trailer(args) else { return };
         let ServingNode { link, groups, .. } = &*self.node;
         let server = groups.server(group);
         let holds_writes =
             server.is_some_and(|it| it.client().as_ref().back_pressure_until(None).is_some());
-        let reply = ReplySlot::new(move |bytes| {
+        let reply = Completion::new(move |bytes| {
             reply.complete(bytes.map(|it| with_flag(it, holds_writes)));
         });
 
@@ -136,7 +136,7 @@ impl GatewayService {
         group: GroupId,
         user: GatewayUser,
         client: &GroupClient,
-        reply: ReplySlot,
+        reply: Completion,
     ) {
         let limits = self.node.store.size_limits();
         let Some(mut request) = ServiceRequest::from_call(args, limits) else {
@@ -190,7 +190,7 @@ impl GatewayService {
             && admitted.checked.needed_changes.is_none_or(has_users)
     }
 
-    fn handle_feed_poll(&self, method: &str, args: &[u8], user: GatewayUser, reply: ReplySlot) {
+    fn handle_feed_poll(&self, method: &str, args: &[u8], user: GatewayUser, reply: Completion) {
         let Ok(FeedPoll { group, interest, question }) = codec::decode(args) else { return };
         let Some(client) = self.node.groups.clients.present_or_departed(group) else { return };
         let must_be_short = method == FEED_POLL.name && self.reply_bytes_max.is_some();
@@ -217,7 +217,7 @@ impl GatewayService {
 }
 
 impl Service for GatewayService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
         if ![
             BEAT.name,
             GROUP_CALL,
@@ -265,7 +265,7 @@ impl Service for GatewayService {
 impl ServingNode {
     /// Replies to a heartbeat with a report, or with a denial if the gateway may not use this node. Sends no reply
     /// while the node cannot decide that, for example because it has not loaded the ACL yet.
-    fn answer(&self, beat: Beat, reply: ReplySlot) {
+    fn answer(&self, beat: Beat, reply: Completion) {
         let user = match self.link.user() {
             Ok(user) => user,
             Err(NotAllowed::UsersUnknown) => return,
@@ -326,7 +326,7 @@ impl ServingNode {
     }
 }
 
-fn answer(slot: ReplySlot, reply: &KvReply) {
+fn answer(slot: Completion, reply: &KvReply) {
     slot.complete(codec::encode(reply).ok());
 }
 

@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use oarlock_kvserver::sharding::{RequestOutcome, ServiceRequest};
 use oarlock_kvserver::{ExecuteError, KV_REQUEST, KvCall, KvReply};
-use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
+use oarlock_rpc::{Completion, Service, UnknownMethod, codec};
 
 use super::origin::{OnResult, Origin};
 use super::{Atomicity, Router};
@@ -30,7 +30,7 @@ pub(in crate::node) struct ClerkService {
 }
 
 impl Service for ClerkService {
-    fn handle(&self, method: &str, args: &[u8], slot: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], slot: Completion) -> Result<(), UnknownMethod> {
         if method != KV_REQUEST.name {
             return self.first.handle(method, args, slot);
         }
@@ -46,7 +46,7 @@ impl Service for ClerkService {
                 route(&router, request.into(), index, admitted_at, slot);
             }
         };
-        self.first.handle(method, args, ReplySlot::new(on_reply))
+        self.first.handle(method, args, Completion::new(on_reply))
     }
 }
 
@@ -69,7 +69,7 @@ fn route(
     request: ServiceRequest,
     index: u64,
     admitted_at: Instant,
-    slot: ReplySlot,
+    slot: Completion,
 ) {
     let request_id = Numbering::new(request.client.nonce).next(index);
     let ops = request.action.into_ops();

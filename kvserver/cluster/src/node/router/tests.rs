@@ -11,7 +11,7 @@ use oarlock_kvserver::{
     Answer, Batch, ClientId, KV_REQUEST, KvCall, KvReply, Level, Request, key_slot,
 };
 use oarlock_raft::{Cluster, Connect, PeerId};
-use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, codec};
+use oarlock_rpc::{Completion, End, Method, Service, codec};
 
 use super::clerk_service::ClerkService;
 use super::*;
@@ -89,7 +89,7 @@ fn increment(key: &str) -> Op {
 
 fn reply_of(service: &dyn Service, call: &KvCall) -> Answers {
     let (sender, reply) = bounded(1);
-    let slot = ReplySlot::new(move |reply: Option<Vec<u8>>| sender.send(reply).unwrap());
+    let slot = Completion::new(move |reply: Option<Vec<u8>>| sender.send(reply).unwrap());
     service.handle(KV_REQUEST.name, &codec::encode(call).unwrap(), slot).unwrap();
 
     match codec::decode(&reply.recv_timeout(WAIT_TIMEOUT).unwrap().expect("a reply")).unwrap() {

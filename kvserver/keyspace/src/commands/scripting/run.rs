@@ -157,7 +157,7 @@ pub(super) fn check_and_hash(context: &mut Context<'_>, source: &[u8]) -> Comman
 fn parse_input<'a>(
     context: &Context<'_>,
     mut args: Args<'a>,
-) -> CommandResult<lua::Call<'a, Bytes>> {
+) -> CommandResult<lua::ScriptInput<'a, Bytes>> {
     let Ok(key_count) = usize::try_from(args.take_integer()?) else {
         return Err(CommandError::new("Number of keys can't be negative"));
     };
@@ -169,7 +169,7 @@ fn parse_input<'a>(
     let Database { index, clock, budget, .. } = &context.data;
     let seed = [*index, clock.unix_micros(), budget.seed(budget.script_steps)];
     let seed = hash(seed.map(u64::to_le_bytes).as_flattened());
-    let mut input = lua::Call::new(keys, arguments, seed);
+    let mut input = lua::ScriptInput::new(keys, arguments, seed);
     input.steps = steps_left(context);
     Ok(input)
 }
@@ -210,7 +210,7 @@ fn lacks_steps_to_compile(context: &Context<'_>, source: &[u8], is_cached: bool)
 fn run(
     context: &mut Context<'_>,
     script: &Script,
-    input: lua::Call<'_, Bytes>,
+    input: lua::ScriptInput<'_, Bytes>,
     access: Access,
 ) -> CommandResult {
     if access == Access::ReadOnly && script.declares_writes() == Some(true) {
@@ -233,7 +233,7 @@ fn run(
 fn run_and_encode(
     context: &mut Context<'_>,
     script: &Script,
-    input: lua::Call<'_, Bytes>,
+    input: lua::ScriptInput<'_, Bytes>,
     access: Access,
 ) -> CommandResult {
     let has_all_steps = input.steps >= steps_max(context);

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use crossbeam_channel::{Sender, bounded};
 use oarlock_keyspace::Settings;
 use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash};
-use oarlock_rpc::{ReplySlot, codec};
+use oarlock_rpc::{Completion, codec};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
@@ -29,7 +29,7 @@ use crate::status::NodeStatus;
 const COMMANDS_MAX: usize = 64;
 
 /// A command, with the login that executes it, the gateway that sent it, and the slot for its reply.
-type QueuedCommand = (ForwardedCommand, Login, Weak<Presence>, ReplySlot);
+type QueuedCommand = (ForwardedCommand, Login, Weak<Presence>, Completion);
 
 /// Whether this node has read the ACL from a leader since a connection was opened. Until then, its copy may still have
 /// a password whose removal was acknowledged before the gateway connected.
@@ -163,7 +163,7 @@ impl GatewayLink {
     ///
     /// As for `AUTH`, the node first reads the ACL from the leader, and records a wrong password as a failed login.
     /// There is no reply if that read fails, or if the new ACL refuses the gateway's own credentials.
-    pub fn check_password(self: &Arc<Self>, args: &[u8], reply: ReplySlot) {
+    pub fn check_password(self: &Arc<Self>, args: &[u8], reply: Completion) {
         let Some(password) = std::str::from_utf8(args).ok().and_then(PasswordHash::parse) else {
             return;
         };
@@ -210,7 +210,7 @@ impl GatewayLink {
 
     /// Handles a report of the gateway's subscriber counts. It does not require a current ACL, so that the counts
     /// survive a leader election.
-    pub fn take_announcement(&self, args: &[u8], reply: ReplySlot) {
+    pub fn take_announcement(&self, args: &[u8], reply: Completion) {
         let presence = self.presence.lock().upgrade();
         let Some((presence, announcement)) = presence.zip(codec::decode(args).ok()) else { return };
         let Ok(login) = self.login() else { return };
@@ -222,7 +222,7 @@ impl GatewayLink {
 
     /// Executes a cluster-wide command, such as `CLIENT PAUSE` or `PUBSUB`, that the gateway has
     /// forwarded to this node. The reply is encoded in the Redis protocol.
-    pub fn execute(&self, user: GatewayUser, args: &[u8], reply: ReplySlot) {
+    pub fn execute(&self, user: GatewayUser, args: &[u8], reply: Completion) {
         let Ok(command) = codec::decode::<ForwardedCommand>(args) else { return };
         if command.words.is_empty() {
             return;
