@@ -20,7 +20,7 @@ use oarlock_raft::{
     ApplyMsg, EntryId, PeerId, Raft, Replicated, ReplicatedOptions, RestoreError, StateMachine,
 };
 use oarlock_rpc_core::codec::Wire;
-use oarlock_rpc_core::{End, Method, Completion, Router, Service, UnknownMethod};
+use oarlock_rpc_core::{Completion, End, Method, Router, Service, UnknownMethod};
 use oarlock_storage::{DiskOptions, DiskPersister, MemoryPersister, Persister};
 
 /// The size of a small value in a key-value store.

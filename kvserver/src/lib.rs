@@ -54,14 +54,14 @@ pub use service::level::report::LevelQuestion;
 #[doc(hidden)]
 pub use service::level::round::LevelRound;
 pub use service::lock::Lock;
-pub use service::messages::{KV_REQUEST, KV_STATUS, KvCall, KvReply, Request};
+pub use service::messages::{Forwarded, KV_REQUEST, KV_STATUS, KvCall, KvReply, Request};
 
 /// What `oarlock-shards` needs to make a server one of several groups.
 #[doc(hidden)]
 pub mod sharding {
     pub use crate::machine::log_hook::LogHook;
-    pub use crate::server::GroupRole;
     pub use crate::machine::sharded::{CommandCheck, CommandOps, ShardState};
+    pub use crate::server::GroupRole;
     pub use crate::service::feed_poll::KV_FEED_POLL;
     pub use crate::service::group::gateways::Counted;
     pub use crate::service::group::{ClientContext, GroupClient, LocalMember};

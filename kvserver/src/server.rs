@@ -9,9 +9,7 @@ use oarlock_front_end::NodeStatus;
 use oarlock_front_end::heartbeat::{Attachment, Heartbeat};
 use oarlock_front_end::resp::ReplyBudget;
 use oarlock_keyspace::Level;
-use oarlock_raft::{
-    Cluster, OpenError, Options, PeerId, Peers, Raft, Replicated, ReplicatedOptions,
-};
+use oarlock_raft::{Cluster, OpenError, Options, PeerId, Raft, Replicated, ReplicatedOptions};
 use oarlock_rpc::{Router, Service};
 use oarlock_sessions::table::Limits;
 use oarlock_storage::Persister;
@@ -59,6 +57,25 @@ pub struct KvOptions {
     pub limits: Limits,
     /// The `host:port` at which each member serves clients, as far as it is known.
     pub client_addrs: BTreeMap<PeerId, String>,
+    /// The highest feature level (version of the log's semantics) that this node agrees to. Set it during an upgrade,
+    /// so that the nodes can still be downgraded to a build that supports only this level. It never lowers the level
+    /// that a store already has, and never keeps a store below [`Level::OLDEST_SERVED`]. Default: none.
+    pub hold_level: Option<Level>,
+    /// The interval at which the replicas compare digests of their states while this node is the leader: see
+    /// [`Replicated::verify_every`]. Default: only on request.
+    pub verify_every: Option<Duration>,
+    /// The node's memory and disk space: see [`KvServer::set_capacity`]. Default: unknown.
+    pub capacity: Option<Capacity>,
+    /// Gets the entries that the node applies.
+    #[doc(hidden)]
+    pub log_hook: Option<Arc<dyn LogHook>>,
+    /// The reason why this node must not bootstrap a new cluster, and how to fix that. The node's status and its errors
+    /// show this text while the node waits to join a cluster.
+    #[doc(hidden)]
+    pub objection_to_bootstrap: Option<String>,
+    /// Replaces [`Level::OLDEST_SERVED`].
+    #[cfg(test)]
+    pub(crate) oldest_served: Level,
 }
 
 impl Default for KvOptions {
@@ -71,6 +88,13 @@ impl Default for KvOptions {
             request_timeout: Duration::from_secs(2),
             limits: Limits::default(),
             client_addrs: BTreeMap::new(),
+            hold_level: None,
+            verify_every: None,
+            capacity: None,
+            log_hook: None,
+            objection_to_bootstrap: None,
+            #[cfg(test)]
+            oldest_served: Level::OLDEST_SERVED,
         }
     }
 }
@@ -90,52 +114,40 @@ impl KvOptions {
             ..Self::default()
         }
     }
-}
 
-/// Further options of a node, for [`KvServer::open_with`].
-#[derive(Default)]
-#[non_exhaustive]
-pub struct KvExtras {
-    /// The highest feature level (version of the log's semantics) that this node agrees to. Set it during an upgrade,
-    /// so that the nodes can still be downgraded to a build that supports only this level. It never lowers the level
-    /// that a store already has. Default: none.
-    pub hold_level: Option<Level>,
-    /// The interval at which the replicas compare digests of their states while this node is the leader: see
-    /// [`Replicated::verify_every`]. Default: only on request.
-    pub verify_every: Option<Duration>,
-    /// The node's memory and disk space: see [`KvServer::set_capacity`]. Default: unknown.
-    pub capacity: Option<Capacity>,
-    /// The state that makes the store one of several groups.
-    #[doc(hidden)]
-    pub shard_state: Option<Box<dyn ShardState>>,
-    /// This node's replica of group 1, which holds the cluster's metadata. Set it for every other group. The store then
-    /// adopts the feature level of group 1 instead of negotiating its own.
-    #[doc(hidden)]
-    pub first_group: Option<KvServer>,
-    /// The number of groups that were created before this one. It selects the group's slow-command slot (the permit to
-    /// run a slow command). A node has one such slot for every two cores, and consecutive numbers use different slots
-    /// if there are enough.
-    #[doc(hidden)]
-    pub group_number: u64,
-    /// Gets the entries that the node applies.
-    #[doc(hidden)]
-    pub log_hook: Option<Arc<dyn LogHook>>,
-    /// The reason why this node must not bootstrap a new cluster, and how to fix that. The node's status and its errors
-    /// show this text while the node waits to join a cluster.
-    #[doc(hidden)]
-    pub objection_to_bootstrap: Option<String>,
-}
-
-impl KvExtras {
-    fn level_source(&self) -> LevelSource {
-        match &self.first_group {
+    fn level_manager(
+        &self,
+        me: PeerId,
+        role: &GroupRole,
+        machine: &KvMachine,
+    ) -> Arc<LevelManager> {
+        let source = match &role.first_group {
             None => LevelSource::Offers { hold: self.hold_level },
             Some(first) => LevelSource::FirstGroup {
                 level: Arc::clone(&first.inner.node.level_manager.level),
                 raft: first.replicated().raft().clone(),
             },
-        }
+        };
+        let oldest_served = cfg_select! {
+            test => self.oldest_served,
+            _ => Level::OLDEST_SERVED,
+        };
+        LevelManager::new(me, source, oldest_served, machine)
     }
+}
+
+/// What makes a server one of several groups on its node.
+#[derive(Default)]
+pub struct GroupRole {
+    /// The group's replicated state outside its store.
+    pub shard_state: Option<Box<dyn ShardState>>,
+    /// This node's replica of group 1, which holds the cluster's metadata. Set it for every other group. The store then
+    /// adopts the feature level of group 1 instead of negotiating its own.
+    pub first_group: Option<KvServer>,
+    /// The number of groups that were created before this one. It selects the group's slow-command slot (the permit to
+    /// run a slow command). A node has one such slot for every two cores, and consecutive numbers use different slots
+    /// if there are enough.
+    pub group_number: u64,
 }
 
 /// A handle to a running node. Dropping the last handle kills the node.
@@ -157,77 +169,53 @@ struct Inner {
 }
 
 impl KvServer {
-    /// Starts the node `me` from the state in `persister`. The cluster consists of this node and
-    /// `peers`, all of them voters. See [`open_in`](Self::open_in) for clusters whose members
-    /// change.
-    pub fn open(
-        me: PeerId,
-        peers: Peers,
-        persister: Box<dyn Persister>,
-        options: KvOptions,
-    ) -> Result<Self, OpenError> {
-        Self::open_in(me, Cluster::of(me, peers), persister, options)
-    }
-
     /// Starts the node `me` of `cluster` from the state in `persister`.
     ///
     /// The connections (`End`) to the other members must accept the RPC methods `Raft.…` and, for forwarding, `Kv.…`.
     ///
     /// A member's address in the configuration is its address for peers, optionally followed by a slash and its address
     /// for clients: `host:port/host:port`.
-    pub fn open_in(
+    pub fn open(
         me: PeerId,
         cluster: Cluster,
         persister: Box<dyn Persister>,
         options: KvOptions,
     ) -> Result<Self, OpenError> {
-        Self::open_with(me, cluster, persister, options, KvExtras::default())
+        Self::open_group(me, cluster, persister, options, GroupRole::default())
     }
 
-    /// Like [`open_in`](Self::open_in), for a group that may be one of several.
+    /// Like [`open`](Self::open), for a group that may be one of several.
     #[doc(hidden)]
-    pub fn open_behind(
-        shard_state: Option<Box<dyn ShardState>>,
+    pub fn open_group(
         me: PeerId,
         cluster: Cluster,
         persister: Box<dyn Persister>,
         options: KvOptions,
-    ) -> Result<Self, OpenError> {
-        let extras = KvExtras { shard_state, ..KvExtras::default() };
-        Self::open_with(me, cluster, persister, options, extras)
-    }
-
-    /// Like [`open_in`](Self::open_in), with further options.
-    pub fn open_with(
-        me: PeerId,
-        cluster: Cluster,
-        persister: Box<dyn Persister>,
-        options: KvOptions,
-        extras: KvExtras,
+        role: GroupRole,
     ) -> Result<Self, OpenError> {
         let mut machine = KvMachine::new(options.limits);
-        let level_manager = LevelManager::new(me, extras.level_source(), &machine);
+        let level_manager = options.level_manager(me, &role, &machine);
         let mut command_ops: CommandOps = |_| None;
-        if let Some(shard_state) = extras.shard_state {
+        if let Some(shard_state) = role.shard_state {
             command_ops = shard_state.command_ops();
             machine.set_shard_state(shard_state);
         }
 
-        let first = extras.first_group.as_ref().map(|first| &first.inner.node);
+        let first = role.first_group.as_ref().map(|first| &first.inner.node);
         let change_feed =
             machine.begin_change_feed(first.map(|first| Arc::clone(&first.listeners)));
         let listeners = machine.listeners();
         let gauges = machine.gauges();
         let command_check = machine.command_check();
         let reporter =
-            StatusReporter::new(&machine, options.client_addrs, extras.objection_to_bootstrap);
+            StatusReporter::new(&machine, options.client_addrs, options.objection_to_bootstrap);
         let settings = Arc::clone(&machine.published_settings);
         let long_work = first.map_or_default(|first| Arc::clone(&first.workload.long_work));
         let workload = WorkloadWatch::new(Arc::clone(&machine.keyspace().long_commands), long_work);
         let host = first
-            .map_or_else(|| Host::new(extras.capacity), |it| Arc::clone(&it.limits.capacity.host));
+            .map_or_else(|| Host::new(options.capacity), |it| Arc::clone(&it.limits.capacity.host));
         let capacity = CapacityTracker::new(host, Arc::clone(&machine.published_maintenance));
-        machine.log_hook = extras.log_hook.map(|log_hook| (log_hook, extras.group_number + 1));
+        machine.log_hook = options.log_hook.map(|log_hook| (log_hook, role.group_number + 1));
         let timekeeper = Timekeeper::new(&mut machine, first.is_none());
 
         let replicated_options = ReplicatedOptions {
@@ -238,7 +226,7 @@ impl KvServer {
         };
         let replicated = Replicated::open_in(me, cluster, persister, machine, replicated_options)?;
         replicated.raft().watch_apply_lag();
-        replicated.verify_every(extras.verify_every);
+        replicated.verify_every(options.verify_every);
 
         let raft = replicated.raft().clone();
         let heartbeat = match first {
@@ -261,7 +249,7 @@ impl KvServer {
             me,
             replicated,
             end_to: Box::new(move |member| raft.end_to(member)),
-            queue: RequestQueue::new(executor, in_doubt, slots, extras.group_number),
+            queue: RequestQueue::new(executor, in_doubt, slots, role.group_number),
             level_manager,
             limits,
             workload,
@@ -294,7 +282,6 @@ impl KvServer {
 
         let capacity_section = CapacitySection {
             tracker: Arc::clone(&node.limits.capacity),
-            levels: Arc::clone(&node.level_manager),
             raft: node.replicated.raft().clone(),
             group: node.queue.group,
         };
@@ -370,14 +357,6 @@ impl KvServer {
     /// This node's version and levels.
     pub fn level_report(&self) -> LevelReport {
         self.inner.node.level_manager.report()
-    }
-
-    /// Like [`LocalClient::check_level`], but queries the members now instead of using their last replies. Waits up to
-    /// half a second for them.
-    #[doc(hidden)]
-    pub fn check_level_afresh(&self, needed: Level) -> Result<(), String> {
-        let node = &self.inner.node;
-        node.level_manager.check_afresh(needed, node.replicated.raft())
     }
 
     /// The feature level that a node must [offer](LevelReport::offer) in order to join this cluster. It is the level of

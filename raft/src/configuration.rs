@@ -327,9 +327,8 @@ impl Configuration {
     /// Whether `storage_id` may be recorded for `peer`. The peer must be a voter without a recorded
     /// id, and the id must not reveal that the peer's original data directory has been replaced.
     ///
-    /// The id reveals a replacement in a cluster that Oarlock 0.1 created. All original directories
-    /// of such a cluster date from 0.1, so a directory that a later version created must have
-    /// replaced a lost one.
+    /// The id reveals a replacement in a cluster whose bootstrap recorded no ids. None of its original
+    /// directories has a stored id, so a directory that has one must have replaced a lost one.
     pub(crate) fn may_record_storage_id(&self, peer: PeerId, storage_id: StorageId) -> bool {
         let is_of_same_version = storage_id.is_former() == (self.bootstrap == Bootstrap::LEGACY);
         self.is_voter(peer) && !self.storage_ids.contains_key(&peer) && is_of_same_version

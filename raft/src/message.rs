@@ -22,7 +22,7 @@ pub(crate) const TIMEOUT_NOW: Method = Method::urgent("Raft.TimeoutNow");
 /// `InstallSnapshot`. It uses the bulk connection, so that no heartbeat waits behind a chunk.
 pub(crate) const INSTALL_SNAPSHOT: Method = Method::bulk("Raft.InstallSnapshot");
 
-/// Asks a voter for its applied index. It has no arguments, and older releases do not support it.
+/// Asks a voter for its applied index. It has no arguments.
 pub(crate) const APPLIED: Method = Method::urgent("Raft.Applied");
 
 /// Asks a member for its progress or result in a comparison of states.
@@ -131,8 +131,7 @@ impl AppendOutcome {
     /// of its entries are unapplied.
     ///
     /// The outcome is encoded as a `Conflict` whose `first_index` is the index after `prev_log`. A
-    /// real conflict never has that index, so the leader can tell the two apart. A leader of an
-    /// older release treats the outcome as an ordinary conflict, and probes the follower again.
+    /// real conflict never has that index, so the leader can tell the two apart.
     pub(crate) fn backlogged(prev_log: EntryId) -> Self {
         Self::Conflict { term: None, first_index: prev_log.index.saturating_add(1) }
     }

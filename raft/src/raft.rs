@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
 use oarlock_rpc_core::codec::{self, Wire};
-use oarlock_rpc_core::{End, Completion, Service, UnknownMethod};
+use oarlock_rpc_core::{Completion, End, Service, UnknownMethod};
 use oarlock_storage::{Payload, Persister, Recovered, SnapshotStage};
 use oarlock_sync::threads::ThreadSupervisor;
 

@@ -22,8 +22,8 @@ pub mod tcp;
 pub use oarlock_codec as codec;
 #[doc(inline)]
 pub use oarlock_rpc_core::{
-    Awaited, Call, Completion, Denial, End, Lane, Method, Promise, Router, Service,
-    UnknownMethod, promise,
+    Awaited, Call, Completion, Denial, End, Lane, Method, Promise, Router, Service, UnknownMethod,
+    promise,
 };
 #[doc(hidden)]
 pub use oarlock_rpc_core::{Reception, ReceptionWatcher, SILENT_AFTER, URGENT_BYTES_MAX};

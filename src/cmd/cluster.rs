@@ -67,7 +67,7 @@ pub(crate) struct Args {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     http_port: Option<u16>,
     /// Do not raise the cluster's feature level above this one, so that you can still downgrade.
-    /// Version 0.1.0 has level 1, 0.2.0 has level 2, and so on up to level 5 in 0.5.0.
+    /// Version 0.5.0 has level 5.
     #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
     hold_level: Option<u32>,
     /// The memory for all nodes together, such as 3G. Without it, they share the machine's memory,

@@ -13,7 +13,6 @@ use oarlock_cli::exit::{KEYS_NOT_SERVED, NO_NODE_TO_SPARE, NoAnswer};
 use oarlock_cli::output::{json, say, write};
 use oarlock_rpc::Denial;
 use oarlock_rpc::tcp::TlsFiles;
-use oarlock_server::admin::messages::ask_status;
 use oarlock_server::health::assessment::{Health, State};
 use oarlock_server::health::calls::{HEALTH_TIMEOUT, ask_health, ask_stop_turn};
 use oarlock_server::health::finding::{listed, name_of};
@@ -149,17 +148,7 @@ fn ask_own_node(addr: &str, error: anyhow::Error) -> anyhow::Result<Health> {
 
 pub(super) fn ask(addr: &str, connector: &Connector) -> anyhow::Result<Health> {
     let end = connector.end_to(addr, HEALTH_TIMEOUT)?;
-
-    let deadline = Instant::now() + HEALTH_TIMEOUT;
-    if let Some(health) = ask_health(&end)? {
-        return Ok(health);
-    }
-
-    // An older node rejects the health call immediately, but still answers a status request.
-    if ask_status(&end, deadline)?.is_some() {
-        bail!("the node at {addr} does not report health: ask a node of version 0.2.0 or later");
-    }
-    Err(no_answer(addr).into())
+    ask_health(&end)?.ok_or_else(|| no_answer(addr).into())
 }
 
 fn sentences(health: &Health) -> String {

@@ -120,9 +120,7 @@ fn split(
     while let Some(argument) = rest.next() {
         if argument == "--" {
             values.extend(rest.by_ref().cloned());
-        } else if let Some(takes_value) =
-            flag_takes_next(command, argument)
-        {
+        } else if let Some(takes_value) = flag_takes_next(command, argument) {
             flags.push(argument.clone());
             flags.extend(takes_value.then(|| rest.next().cloned()).flatten());
         } else if (argument == "-h" || argument == "--help")

@@ -45,7 +45,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let asked_for_gateways = health::gateways::ask(&end);
     let cluster =
         ask_status(&end, Instant::now() + STATUS_TIMEOUT)?.with_context(|| no_answer(addr))?;
-    let levels = Levels::collect(&cluster, asked_for_levels, &connector);
+    let levels = Levels::collect(&cluster, asked_for_levels);
     let groups = Groups::ask(&end, Instant::now() + STATUS_TIMEOUT);
 
     let gateways = health::gateways::answer_of(asked_for_gateways);
@@ -151,8 +151,11 @@ fn row(member: &MemberReport, levels: &Levels) -> [String; 11] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use oarlock_kvserver::{Level, LevelReport};
     use oarlock_kvserver::{MemberRole, NodeStatus};
     use oarlock_raft::PeerId;
+    use oarlock_server::admin::messages::{ClusterLevels, NodeLevels};
+    use oarlock_shards::node::FIRST;
 
     #[test]
     fn an_unreachable_node_still_has_a_row_in_the_table() {
@@ -188,11 +191,14 @@ mod tests {
         ];
         let expected = "\
 node  role    term  commit  applied  last  disk  reachable  address         version  level
-1     leader  7     12      11       13    full  yes        127.0.0.1:7001  0.1.0    1
+1     leader  7     12      11       13    full  yes        127.0.0.1:7001  0.5.0    5
 2     -       -     -       -        -     -     no         -               -        -
 ";
         let cluster = ClusterStatus { asked: 1, cluster_id: 7, members, retired: Vec::new() };
-        let none_told = oarlock_server::admin::messages::ClusterLevels::default();
-        assert_eq!(table(&cluster, &Levels::new(&cluster, none_told)), expected);
+        let mut report = LevelReport::new(None, Level::FIVE);
+        report.version = "0.5.0".to_owned();
+        let levels = NodeLevels { report, groups: [(FIRST, Level::FIVE)].into() };
+        let told = ClusterLevels([(1, levels)].into());
+        assert_eq!(table(&cluster, &Levels::new(&cluster, told)), expected);
     }
 }

@@ -143,7 +143,7 @@ impl GroupVerification {
                 "its leader does not advance"
             }
             Some(VerifyState::NotLeader) => "it has no leader",
-            None => "its leader or the node that was asked does not answer, or is older than 0.3.0",
+            None => "its leader or the node that was asked does not answer",
         };
         if self.answers.is_over(now) || self.advances.is_over(now) {
             let error = Some(obstacle);
@@ -268,7 +268,7 @@ impl ReplicaReport {
         };
         let why = match &replica.outcome {
             Outcome::Digest(_) => "too few other replicas have given their digests",
-            Outcome::Silent => "it does not answer; it is down, cut off, or older than 0.3.0",
+            Outcome::Silent => "it does not answer; it is down or cut off",
             Outcome::Behind | Outcome::Missed => "it is behind the others, or was catching up",
             Outcome::Damaged => "its data lies in a damaged file",
             Outcome::Failed(why) => why,

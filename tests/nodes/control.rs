@@ -51,14 +51,19 @@ fn a_node_is_notified_when_it_gains_and_loses_leadership() {
     let cluster = Cluster::<Account>::start();
     let (leader, others) = cluster.settled();
     let (old, new) = (&cluster.nodes[&leader], &cluster.nodes[&others[1]]);
-    let (mut old_leadership, mut new_leadership) = (old.leadership(), new.leadership());
-    let (term, _) = old.leader();
+    let (mut old_leadership, mut new_leadership) =
+        (old.replicated().leadership(), new.replicated().leadership());
+    let (term, _) = old.replicated().leader();
     assert_eq!(old_leadership.next(), Some(Some(term)));
-    assert_eq!(old.transfer_leadership_to(others[1], LONG), Ok(others[1]));
+    assert_eq!(old.replicated().transfer_leadership_to(others[1], LONG), Ok(others[1]));
     assert_eq!(old_leadership.next(), Some(None));
     let later = new_leadership.next().flatten().expect("it leads");
     assert!(later > term);
-    assert_eq!(new.transfer_leadership_to(others[1], LONG), Ok(others[1]), "it leads already");
+    assert_eq!(
+        new.replicated().transfer_leadership_to(others[1], LONG),
+        Ok(others[1]),
+        "it leads already"
+    );
     std::thread::scope(|scope| {
         let waits = scope.spawn(|| new_leadership.collect::<Vec<_>>());
         new.stop();
@@ -74,9 +79,9 @@ fn a_snapshot_is_taken_when_it_is_asked_for() {
             let node = &cluster.nodes[&id];
             let held = node.submit(&Command::Put(1)).unwrap().unwrap();
             assert_eq!(node.read(|account| account.0), Ok(held));
-            let index = node.take_snapshot(LONG).unwrap();
+            let index = node.replicated().take_snapshot(LONG).unwrap();
             assert!(index > held && node.status().first_index == index + 1);
-            let again = node.take_snapshot(LONG).unwrap();
+            let again = node.replicated().take_snapshot(LONG).unwrap();
             // A second snapshot normally has the same index. In the first round, the new cluster
             // may still append entries of its own between the two snapshots.
             assert!(again == index || round == 0 && again > index, "there is nothing new: {again}");
@@ -87,7 +92,7 @@ fn a_snapshot_is_taken_when_it_is_asked_for() {
     }
     let node = &cluster.nodes[&PeerId(1)];
     node.stop();
-    assert!(matches!(node.take_snapshot(LONG), Err(TakeSnapshotError::Stopped(_))));
+    assert!(matches!(node.replicated().take_snapshot(LONG), Err(TakeSnapshotError::Stopped(_))));
 }
 
 #[virtual_time::test]
@@ -139,11 +144,11 @@ fn an_established_leader_has_applied_the_commands_of_its_predecessors() {
     let deadline = || Instant::now() + LONG;
     for balance in 0..5 {
         let node = Node::start(&site, Account::default(), ReplicatedOptions::default()).unwrap();
-        let term = node.leadership().flatten().next().unwrap();
-        assert_eq!(node.wait_until_established(term, deadline()), Ok(()));
+        let term = node.replicated().leadership().flatten().next().unwrap();
+        assert_eq!(node.replicated().wait_until_established(term, deadline()), Ok(()));
         assert_eq!(node.read_stale(|account| account.0), Ok(balance));
 
-        let earlier = node.wait_until_established(term - 1, deadline());
+        let earlier = node.replicated().wait_until_established(term - 1, deadline());
         let expected =
             oarlock::EstablishError::NotLeaderInTerm { term: term - 1, current_term: term };
         assert_eq!(earlier, Err(expected));

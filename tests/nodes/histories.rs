@@ -88,7 +88,7 @@ fn a_restored_snapshot_replaces_a_database_at_the_same_index() {
     let dir = |name: &str| root.path().join(name);
     let node = start(&dir("old"), 1, &Database::default()).unwrap();
     write(&node, "abc");
-    let index = node.take_snapshot(LONG).unwrap();
+    let index = node.replicated().take_snapshot(LONG).unwrap();
     node.backup(dir("backup")).unwrap();
 
     restore(dir("backup"), dir("new"), PeerId(2), ADDRESS).unwrap();

@@ -98,7 +98,7 @@ impl<M: StateMachine<Output: Wire> + Default> Cluster<M> {
         }
         oarlock_processes::wait_for("all nodes have the log", || {
             let (leader, others) = self.leader();
-            let status = self.nodes[&leader].raft().status();
+            let status = self.nodes[&leader].replicated().raft().status();
             let has_log = |id: &PeerId| {
                 status.peers.iter().any(|it| it.id == *id && it.match_index == status.last_index)
             };
@@ -109,7 +109,7 @@ impl<M: StateMachine<Output: Wire> + Default> Cluster<M> {
     /// The current leader, and the other nodes.
     fn leader(&self) -> (PeerId, Vec<PeerId>) {
         let node = self.nodes.values().next().expect("a node runs");
-        let (_, leader) = node.wait_for_leader((0, None), Instant::now() + LONG);
+        let (_, leader) = node.replicated().wait_for_leader((0, None), Instant::now() + LONG);
         let leader = leader.expect("a leader in time");
         (leader, self.nodes.keys().copied().filter(|id| *id != leader).collect())
     }
@@ -180,7 +180,12 @@ fn commands_and_reads_wait_for_the_next_leader() {
             // A node that has noticed the loss of its leader does not forward the command, so the command
             // is known not to have taken effect.
             let deadline = Instant::now() + LONG;
-            while cluster.nodes[id].raft().end_to(leader).is_some_and(|end| end.is_connected()) {
+            while cluster.nodes[id]
+                .replicated()
+                .raft()
+                .end_to(leader)
+                .is_some_and(|end| end.is_connected())
+            {
                 assert!(Instant::now() < deadline, "it never notices");
                 thread::yield_now();
             }
@@ -228,7 +233,7 @@ fn without_a_majority_a_command_has_no_effect_and_says_so() {
     drop(cluster.nodes.remove(&leader));
     drop(cluster.nodes.remove(&others[0]));
     let last = &cluster.nodes[&others[1]];
-    while last.leader().1.is_some() {
+    while last.replicated().leader().1.is_some() {
         thread::sleep(Duration::from_millis(5));
     }
     let soon = || Instant::now() + Duration::from_millis(700);
@@ -259,7 +264,7 @@ fn each_command_is_executed_once_despite_failovers() {
     let put: u64 = thread::scope(|scope| {
         let puts = [(); 4].map(|()| scope.spawn(put));
         while gone < 6 {
-            let (_, leader) = asked.wait_for_leader((0, None), Instant::now() + LONG);
+            let (_, leader) = asked.replicated().wait_for_leader((0, None), Instant::now() + LONG);
             let leader = leader.expect("a leader in time");
             if leader == PeerId(1) {
                 let _ = asked.transfer_leadership(LONG);

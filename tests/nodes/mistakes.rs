@@ -141,9 +141,9 @@ fn bytes_that_no_state_machine_wrote_do_not_get_into_its_log() {
         let node = alone(dir.path(), Texts::default()).unwrap();
         node.submit(&Edit::Add("a".to_owned())).unwrap();
         let before = node.status().last_index;
-        let started = node.raft().start(*b"junk");
+        let started = node.replicated().raft().start(*b"junk");
         assert!(!started.is_leader && node.status().last_index == before, "{started:?}");
-        let refused = node.raft().snapshot(1, b"junk");
+        let refused = node.replicated().raft().snapshot(1, b"junk");
         assert!(matches!(refused, Err(SnapshotError::StateMachine(_))), "{refused:?}");
         assert_eq!(texts_of(&node).len(), round);
     }
@@ -166,7 +166,9 @@ fn a_command_that_cannot_be_decoded_is_refused_at_every_node() {
     let (sender, answers) = std::sync::mpsc::channel();
     let leader = &cluster.nodes[&cluster.leader().0];
     let edits = [Edit::Add("a".to_owned()), any("1"), Edit::Add("b".to_owned())];
-    leader.submit_all_with(&edits, move |nth, answer| sender.send((nth, answer)).unwrap());
+    leader
+        .replicated()
+        .submit_all_with(&edits, move |nth, answer| sender.send((nth, answer)).unwrap());
     let mut answers: Vec<_> = answers.iter().take(3).collect();
     answers.sort_by_key(|(nth, _)| *nth);
     assert!(matches!(&answers[..], [(0, Ok(_)), (1, Err(SubmitError::Encode(_))), (2, Ok(_))]));
@@ -182,7 +184,7 @@ fn a_state_may_be_larger_than_any_message() {
         let node = alone(dir.path(), Texts::default()).unwrap();
         node.submit(&Edit::SetTitle(Some("title".to_owned()))).unwrap();
         node.submit(&Edit::Fill(len)).unwrap();
-        let index = node.take_snapshot(LONG).unwrap();
+        let index = node.replicated().take_snapshot(LONG).unwrap();
         assert_eq!(node.status().first_index, index + 1);
         drop(node);
         assert_eq!(texts_of(&alone(dir.path(), Texts::default()).unwrap()), [len]);
@@ -225,7 +227,7 @@ fn a_result_larger_than_the_message_limit_is_returned_at_every_node() {
     let cluster = Cluster::<Once<Texts>>::start();
     cluster.nodes[&PeerId(1)].execute(Edit::Fill(5 << 20)).unwrap();
     for node in cluster.nodes.values() {
-        assert_eq!(node.execute(Edit::Get(0)).map(|text| text.len()), Ok(5 << 20));
+        assert_eq!(node.execute(Edit::Get(0)).unwrap().len(), 5 << 20);
     }
 }
 
@@ -240,8 +242,8 @@ fn whether_a_log_uses_the_once_wrapper_cannot_change_later() {
         node.submit(&edit()).unwrap();
         other.execute(edit()).unwrap();
         if has_snapshot {
-            node.take_snapshot(LONG).unwrap();
-            other.take_snapshot(LONG).unwrap();
+            node.replicated().take_snapshot(LONG).unwrap();
+            other.replicated().take_snapshot(LONG).unwrap();
         }
         drop((node, other));
         let refused = [
@@ -265,7 +267,7 @@ fn a_node_whose_state_machine_panicked_can_be_dropped_and_says_why_it_stopped() 
     let error = node.submit(&Edit::Panic).unwrap_err();
     assert!(matches!(error, SubmitError::Stopped { id: Some(_), .. }), "{error}");
     assert!(error.to_string().contains("this edit is not finished"), "{error}");
-    let stopped = node.raft().stopped().expect("it has stopped").to_string();
+    let stopped = node.replicated().raft().stopped().expect("it has stopped").to_string();
     assert!(stopped.contains("this edit is not finished"), "{stopped}");
     node.stop();
     drop(node);
@@ -278,19 +280,19 @@ fn a_node_that_loses_a_thread_of_its_network_stops_alone_and_names_the_thread() 
     let node = &cluster.nodes[&leader];
 
     // A completion runs on a thread of the connection.
-    let end = node.raft().end_to(others[0]).unwrap();
+    let end = node.replicated().raft().end_to(others[0]).unwrap();
     wait("not connected", || end.is_connected());
     end.start(Method::urgent("No.Such"), Vec::new(), Completion::new(|_| panic!("on purpose")));
-    wait("the node runs on", || node.raft().stopped().is_some());
-    let stopped = node.raft().stopped().unwrap().0;
+    wait("the node runs on", || node.replicated().raft().stopped().is_some());
+    let stopped = node.replicated().raft().stopped().unwrap().0;
     assert!(stopped.starts_with(&format!("thread rpc{}-", leader.0)), "{stopped}");
     assert!(stopped.ends_with("panicked: on purpose"), "{stopped}");
     let error = node.submit(&Edit::Add("a".to_owned())).unwrap_err();
     assert!(matches!(error, SubmitError::Stopped { .. }), "{error}");
 
     let other = &cluster.nodes[&others[0]];
-    wait("no other leader", || other.leader().1.is_some_and(|now| now != leader));
-    assert!(others.iter().all(|id| cluster.nodes[id].raft().stopped().is_none()));
+    wait("no other leader", || other.replicated().leader().1.is_some_and(|now| now != leader));
+    assert!(others.iter().all(|id| cluster.nodes[id].replicated().raft().stopped().is_none()));
 }
 
 #[virtual_time::test]
@@ -304,7 +306,7 @@ fn a_leader_that_removes_itself_reports_success() {
         assert!(configuration.is_retired(leader));
         // A command that is forwarded to the removed leader may get no answer.
         let other = &cluster.nodes[&others[0]];
-        wait("no other leader", || other.leader().1.is_some_and(|now| now != leader));
+        wait("no other leader", || other.replicated().leader().1.is_some_and(|now| now != leader));
         other.submit(&Edit::Add("a".to_owned())).unwrap();
     }
 }

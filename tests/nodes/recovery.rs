@@ -39,7 +39,7 @@ fn a_backup_at_a_follower_has_every_acknowledged_command_and_can_be_restored_twi
         leader.submit(&Change::Put(5)).unwrap().unwrap();
         let backup = path("backups").join(name);
         let last = follower.backup(&backup).unwrap();
-        follower.take_snapshot(LONG).unwrap();
+        follower.replicated().take_snapshot(LONG).unwrap();
 
         for dir in ["a", "b"].map(|nth| path(&format!("{name}-{nth}"))) {
             let address = free_address();
@@ -87,7 +87,7 @@ fn no_directory_is_overwritten_and_no_damaged_backup_is_restored() {
     let [own, backup, restored] = ["own", "backup", "restored"].map(|it| dir.path().join(it));
     let node = start(&site(PeerId(1), &free_address(), &own));
     node.submit(&Change::Put(5)).unwrap().unwrap();
-    node.take_snapshot(LONG).unwrap();
+    node.replicated().take_snapshot(LONG).unwrap();
     node.submit(&Change::Note("needle".to_owned())).unwrap().unwrap();
     node.backup(&backup).unwrap();
 
@@ -116,7 +116,7 @@ fn a_backup_without_its_end_and_a_diverged_directory_are_refused() {
     let [own, backup, restored] = ["own", "backup", "restored"].map(|it| dir.path().join(it));
     let node = start(&site(PeerId(1), &free_address(), &own));
     node.submit(&Change::Put(5)).unwrap().unwrap();
-    node.take_snapshot(LONG).unwrap();
+    node.replicated().take_snapshot(LONG).unwrap();
     node.submit(&Change::Note("x".repeat(4000))).unwrap().unwrap();
     node.backup(&backup).unwrap();
     drop(node);

@@ -90,6 +90,6 @@ fn one_start_uses_up_the_permission_to_bootstrap() {
 fn by_default_a_majority_of_empty_nodes_bootstraps_without_a_permission() {
     let (_dir, sites) = three_sites();
     let nodes = [&sites[1], &sites[2]].map(|site| start(site, true));
-    wait_for("a leader", || nodes[0].leader().1);
+    wait_for("a leader", || nodes[0].replicated().leader().1);
     assert_eq!(nodes[0].submit(&Change::Put(1)), Ok(Ok(1)));
 }

@@ -47,7 +47,7 @@ fn wait_for_verdict(node: &Node<Machine>, id: PeerId, verdict: Verdict) {
     let deadline = Instant::now() + LONG;
     let mut known = None;
     loop {
-        let comparison = node.wait_for_comparison(known.as_ref(), deadline).unwrap();
+        let comparison = node.replicated().wait_for_comparison(known.as_ref(), deadline).unwrap();
         let comparison = comparison.unwrap_or_else(|| panic!("the last result was {known:?}"));
         if comparison.verdict_of(id) == verdict {
             return;
@@ -63,20 +63,23 @@ fn a_leader_that_diverges_is_found_in_the_background_and_serves_no_more_also_aft
     cluster.nodes[&odd].execute(Change::Put(5)).unwrap();
     cluster.nodes[&odd].read(|account| account.0.set(6)).unwrap();
     cluster.nodes[&odd].execute(Change::Put(10)).unwrap();
-    cluster.nodes[&odd].take_snapshot(LONG).unwrap();
+    cluster.nodes[&odd].replicated().take_snapshot(LONG).unwrap();
 
-    cluster.nodes.values().for_each(|node| node.verify_every(Some(Duration::from_millis(100))));
+    cluster
+        .nodes
+        .values()
+        .for_each(|node| node.replicated().verify_every(Some(Duration::from_millis(100))));
     cluster.nodes.values().for_each(|node| wait_for_verdict(node, odd, Verdict::Diverged));
-    cluster.nodes.values().for_each(|node| node.verify_every(None));
+    cluster.nodes.values().for_each(|node| node.replicated().verify_every(None));
     assert_eq!(cluster.nodes[&others[0]].read(|account| account.0.get()), Ok(15));
-    assert_ne!(cluster.nodes[&others[0]].leader().1, Some(odd));
+    assert_ne!(cluster.nodes[&others[0]].replicated().leader().1, Some(odd));
 
     let mark = cluster.dir.path().join(odd.to_string()).join("DIVERGED");
     oarlock_processes::wait_for("the mark", || mark.exists().then_some(()));
     cluster.nodes.remove(&odd);
     cluster.start_one(odd);
     let node = &cluster.nodes[&odd];
-    assert!(node.consistency().is_diverged);
+    assert!(node.replicated().consistency().is_diverged);
     assert_eq!(node.status().trouble, Some(HealthIssue::Diverged));
     assert!(matches!(node.read(|_| ()), Err(ReadError::NotLeader { .. })));
     node.execute(Change::Put(1)).expect("its commands go to the leader");
@@ -86,5 +89,5 @@ fn a_leader_that_diverges_is_found_in_the_background_and_serves_no_more_also_aft
 fn a_state_machine_without_a_view_is_left_out_of_verification() {
     let cluster = Cluster::<Account>::start();
     let (leader, _) = cluster.settled();
-    assert_eq!(cluster.nodes[&leader].verify(LONG), Err(VerifyError::NoView));
+    assert_eq!(cluster.nodes[&leader].replicated().verify(LONG), Err(VerifyError::NoView));
 }

@@ -80,9 +80,9 @@ fn a_wait_outlasts_its_leader_and_ends_when_its_node_stops() {
     let (leader, followers) = cluster.settled();
     let node = &cluster.nodes[&followers[0]];
     let put_at_next_leader = || {
-        let (term, _) = node.leader();
+        let (term, _) = node.replicated().leader();
         cluster.nodes[&leader].stop();
-        node.wait_for_leader((term, Some(leader)), Instant::now() + LONG);
+        node.replicated().wait_for_leader((term, Some(leader)), Instant::now() + LONG);
         node.submit(&Change::Put(1)).unwrap().unwrap();
     };
     assert_eq!(wait_while(node, 1, put_at_next_leader), Ok(Some(1)));

@@ -41,19 +41,6 @@ fn a_new_group_gets_the_functions_and_the_times_of_fields() {
 }
 
 #[virtual_time::test]
-fn below_level_three_only_the_flush_of_functions_succeeds() {
-    let start = Start { args: vec!["--hold-level".into(), "2".into()], ..Start::default() };
-    let nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
-    let redis = &mut nodes.redis(nodes.leader());
-    wait_for("the level has lists", || query::<()>(redis, "RPUSH list a").ok());
-    assert_eq!(query(redis, "FUNCTION FLUSH"), Ok(()));
-    for line in ["FUNCTION LIST", "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru"] {
-        let error = query::<()>(redis, line).unwrap_err();
-        assert!(error.to_string().contains("is not available"), "{error}");
-    }
-}
-
-#[virtual_time::test]
 fn all_libraries_that_have_loaded_are_restored_and_their_steps_have_a_limit() {
     let nodes = Nodes::start();
     let redis = &mut nodes.redis(nodes.leader());

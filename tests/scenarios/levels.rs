@@ -1,5 +1,4 @@
-//! Clusters with mixed feature levels. A node with `--hold-level 1` simulates an earlier release;
-//! `oarlock-chaos upgrade` runs the real release.
+//! Feature levels in whole clusters. `oarlock-chaos upgrade` runs the previous release beside this one.
 
 use oarlock::kvserver::{Level, Op, Request};
 use oarlock::raft::EntryKind;
@@ -12,86 +11,13 @@ use crate::support::commands::{execute, query};
 use crate::support::gateway::Gateway;
 use crate::support::processes::{Nodes, Start, run_err, run_ok, wait_for};
 
-/// A wrapper command that starts a node with `--hold-level`, which keeps the cluster from raising
-/// its feature level.
-fn holding() -> Vec<String> {
-    ["sh", "-c", r#"exec "$0" "$@" --hold-level 1"#].map(str::to_owned).to_vec()
-}
-
-fn info(nodes: &Nodes, id: usize) -> String {
-    redis::cmd("INFO").arg("raft").query(&mut nodes.redis(id)).unwrap()
-}
-
-/// Sends a command of level 2.
+/// Sends a command that feature level 1 lacks.
 fn config_set(nodes: &Nodes, id: usize) -> redis::RedisResult<()> {
     redis::cmd("CONFIG").arg(&["SET", "maxmemory", "1gb"]).query(&mut nodes.redis(id))
 }
 
 #[virtual_time::test]
-fn one_node_holds_back_the_feature_level_of_all_groups_until_its_hold_is_removed() {
-    let start = Start { through: [Vec::new(), Vec::new(), holding()], ..Start::default() };
-    let mut nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
-    let addr = nodes.client_addr(1);
-    run_ok(&["put", "k", "v", "--addr", &addr]);
-    run_ok(&["group", "add", "--addr", &addr]);
-
-    let hint = "node 3 holds level 1 (start it without `--hold-level`)";
-    let status = run_ok(&["status", "--addr", &addr]);
-    let cells = format!("{}    1\n", env!("CARGO_PKG_VERSION"));
-    assert!(status.contains(hint) && status.matches(&cells).count() == 3, "{status}");
-    wait_for("INFO names the node", || info(&nodes, 2).contains(hint).then_some(()));
-    let refusal = config_set(&nodes, 2).unwrap_err().to_string();
-    assert!(refusal.contains(hint), "{refusal}");
-    assert_eq!(nodes.full_status(1).unwrap()["group_levels"], json!({"1": 1, "2": 1}));
-
-    nodes.terminate(3);
-    nodes.start_node_through(3, &[]);
-    let risen = json!({"1": 5, "2": 5});
-    wait_for("both groups rise", || (nodes.full_status(1)?["group_levels"] == risen).then_some(()));
-    wait_for("INFO has it", || info(&nodes, 1).contains("raft_level:5\r").then_some(()));
-    assert_eq!(run_ok(&["get", "k", "--addr", &addr]), "v\n");
-}
-
-#[virtual_time::test]
-fn a_gateway_refuses_a_command_of_a_higher_level_only_until_the_level_has_risen() {
-    const XDELEX: &str = "XDELEX stream IDS 1 1-1";
-
-    let holding = ["sh", "-c", r#"exec "$0" "$@" --hold-level 4"#].map(str::to_owned).to_vec();
-    let start = Start { through: [Vec::new(), Vec::new(), holding], ..Start::default() };
-    let mut nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
-    let gateway = Gateway::to(&nodes, "");
-    let mut redis = gateway.redis();
-    execute(&mut redis, "XADD stream 1-1 field value");
-
-    let assert_is_refused = |redis: &mut redis::Connection, line: &str| {
-        let error = query::<()>(redis, line).unwrap_err().to_string();
-        assert!(error.contains("at level 4, not yet at 5"), "{line}: {error}");
-    };
-    for line in [XDELEX, "XTRIM stream MAXLEN 5 ACKED", "CONFIG SET reserve-users worker"] {
-        assert_is_refused(&mut redis, line);
-    }
-    execute(&mut redis, "MULTI");
-    execute(&mut redis, "SET marker 1");
-    assert_is_refused(&mut redis, XDELEX);
-    assert_eq!(query::<()>(&mut redis, "EXEC").unwrap_err().code(), Some("EXECABORT"));
-    assert_eq!(query(&mut redis, "EXISTS marker"), Ok(0));
-
-    // The gateway polls only twice per second, so the node accepts the command before the gateway hears of the raise.
-    nodes.terminate(3);
-    nodes.start_node_through(3, &[]);
-    let mut at_node = nodes.redis(1);
-    wait_for("the level rises", || query::<()>(&mut at_node, XDELEX).ok());
-    execute(&mut redis, XDELEX);
-
-    let new_gateway = Gateway::to(&nodes, "");
-    let mut redis = new_gateway.redis();
-    for line in ["MULTI", XDELEX, "EXEC"] {
-        execute(&mut redis, line);
-    }
-}
-
-#[virtual_time::test]
-fn a_new_cluster_refuses_a_node_of_a_lower_level_and_its_backup_keeps_the_level() {
+fn a_new_cluster_starts_at_the_highest_level_and_its_backup_keeps_that_level() {
     let mut nodes = Nodes::start();
     let addr = nodes.client_addr(1);
     // The first command may fail because there is no leader yet, but never because the feature
@@ -103,23 +29,10 @@ fn a_new_cluster_refuses_a_node_of_a_lower_level_and_its_backup_keeps_the_level(
     .unwrap();
     run_ok(&["put", "k", "v", "--addr", &addr]);
 
-    let new = nodes.new_place();
-    nodes.start_node_through(new, &holding());
-    let error = run_err(&["member", "add", &nodes.member(new), "--addr", &addr]);
-    assert!(error.contains("at level 5, but node 4 holds level 1"), "{error}");
-    assert!(!run_ok(&["member", "list", "--addr", &addr]).contains("learner"));
-
-    // The restored node runs with `--hold-level 1`, so it cannot raise the feature level itself. A
-    // higher level can only come from the backup.
     let restored = nodes.new_place();
     let dir = nodes.dir_of(restored).display().to_string();
     run_ok(&["backup", &dir, "--addr", &addr]);
     assert_eq!(run_ok(&["log", "dump", &dir]).matches(": raises the level to 5\n").count(), 1);
-    run_ok(&["log", "new-cluster", &dir, &nodes.member(restored)]);
-    nodes.start_node_through(restored, &holding());
-    assert_eq!(run_ok(&["get", "k", "--addr", &nodes.client_addr(restored)]), "v\n");
-    let status = run_ok(&["status", "--addr", &nodes.client_addr(restored)]);
-    assert!(status.contains("holds level 1 in vain: the cluster is at level 5"), "{status}");
 }
 
 #[virtual_time::test]

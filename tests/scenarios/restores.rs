@@ -483,10 +483,8 @@ fn scanning_restore_sources_switches_to_the_backup_that_replaced_the_only_one() 
 }
 
 #[virtual_time::test]
-fn a_new_cluster_from_a_node_of_level_1_gives_higher_fencing_numbers_than_the_old_one() {
-    let args = ["--hold-level", "1"].map(str::to_owned).into();
-    let mut nodes =
-        Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
+fn a_new_cluster_from_a_lagging_node_gives_higher_fencing_numbers_than_the_old_one() {
+    let mut nodes = Nodes::start();
     nodes.wait_for_bootstrap();
     fencing_number(&nodes, 1, "a");
     nodes.wait_for_bootstrap();

@@ -135,44 +135,6 @@ fn too_little_memory_is_refused_before_anything_is_created() {
 }
 
 #[test]
-#[ignore = "needs 1.5 GB of disk"]
-fn one_entry_may_make_more_values_than_memory_holds() {
-    const BITMAPS: usize = 50;
-    const LAST_BIT: usize = 32_000_000;
-
-    let limited = ["sh", "-c", r#"ulimit -d 196608 && exec "$0" "$@""#].map(str::to_owned).to_vec();
-    let start = Start {
-        through: [limited.clone(), limited.clone(), limited],
-        // At level 1 a transaction may make 256 MiB.
-        args: ["--hold-level", "1"].map(str::to_owned).to_vec(),
-        ..Start::default()
-    };
-    let mut nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
-    let mut redis = nodes.redis(nodes.leader());
-    let info: String = redis::cmd("INFO").arg("memory").query(&mut redis).unwrap();
-    assert!(info.contains("memory_limit:201326592\r\n"), "{info}");
-    assert!(info.contains("memory_limit_source:ulimit -d\r\n"), "{info}");
-
-    let mut transaction = redis::pipe();
-    for key in 0..BITMAPS {
-        transaction.atomic().setbit(key, LAST_BIT, true);
-    }
-    // Ignore the result, because the command may time out. The reads below show that the
-    // transaction took effect.
-    _ = transaction.exec(&mut redis);
-
-    (1..=3).for_each(|id| nodes.kill(id));
-    (1..=3).for_each(|id| nodes.start_node(id));
-    for id in 1..=3 {
-        let mut redis = nodes.redis(id);
-        let mut get = redis::cmd("GETBIT");
-        get.arg(BITMAPS - 1).arg(LAST_BIT);
-        assert!(wait_for("a read", || get.query::<bool>(&mut redis).ok()));
-        assert_eq!(nodes.ended(id), None);
-    }
-}
-
-#[test]
 fn new_cluster_merges_more_data_than_fits_in_its_memory() {
     const VALUES: usize = 64;
     const VALUE_BYTES: usize = 1 << 20;

@@ -8,8 +8,7 @@
 //! time. So its replies arrive in order, and a node that hangs neither delays the others nor
 //! accumulates calls.
 //!
-//! Each poll is a separate call, which the transport sends together with the others. So nodes of earlier releases can
-//! answer it, and an upgrade needs no second protocol.
+//! Each poll is a separate call, which the transport sends together with the others.
 //!
 //! A node is *silent* in two cases. Either an *inquiry* (a poll whose failure is evidence that the
 //! node is down) has failed since the node's last reply, or a poll has been outstanding for the

@@ -6,9 +6,6 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
-/// The version of the builds that give no report.
-const VERSION_WITHOUT_LEVELS: &str = "0.1.0";
-
 /// A node's version and levels.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -30,13 +27,6 @@ impl LevelReport {
     #[doc(hidden)]
     pub fn new(hold: Option<Level>, level: Level) -> Self {
         Self { version: env!("CARGO_PKG_VERSION").to_owned(), highest: Level::HIGHEST, hold, level }
-    }
-
-    /// The report that is assumed for a node of release 0.1.0. Such a node replies to other calls,
-    /// but does not support the call that asks for a report.
-    pub fn of_first_release() -> Self {
-        let version = VERSION_WITHOUT_LEVELS.to_owned();
-        Self { version, highest: Level::ONE, hold: None, level: Level::ONE }
     }
 
     /// The highest level to which the node agrees.

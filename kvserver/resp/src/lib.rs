@@ -1,4 +1,4 @@
-//! Oarlock's front end for Redis clients, on any [`Store`](resp::Store).
+//! Oarlock's front end for Redis clients.
 //!
 //! It owns no replica and no log, so a gateway runs the same code as a node. It communicates with the cluster in these
 //! ways:

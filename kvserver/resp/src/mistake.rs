@@ -23,9 +23,6 @@ macro_rules! mistakes {
 }
 
 mistakes! {
-    /// A node builds its requests for the feature level of its own, possibly stale, replica. So a pop may take no
-    /// lease.
-    GoesByOwnLevel,
     /// A node that receives no log entries does not make its blocked clients poll the leader.
     WaitersStayBlind,
     /// A node that receives no log entries still considers itself in step.

@@ -13,7 +13,7 @@
 //! use oarlock_storage::MemoryPersister;
 //!
 //! let disk = Box::new(MemoryPersister::new());
-//! let server = KvServer::open(PeerId(1), [].into(), disk, KvOptions::default())?;
+//! let server = KvServer::open(PeerId(1), oarlock_raft::Cluster::of(PeerId(1), [].into()), disk, KvOptions::default())?;
 //! let client = server.client();
 //!
 //! client.command(["HSET", "stock", "bolt", "5", "nut", "8"])?;

@@ -9,15 +9,13 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, unbounded};
 use oarlock_keyspace::reply::Reply;
-use oarlock_keyspace::{Answer, Batch, Level, Protocol};
-use oarlock_raft::PeerId;
+use oarlock_keyspace::{Answer, Batch, Protocol};
 use oarlock_rpc::{Completion, End, Method, codec};
-use oarlock_storage::MemoryPersister;
 
 use super::{Error, Value};
 use crate::server::tests::{Cluster, steady};
 use crate::service::waits::messages::{HOLD, KV_WAIT, WaitCall, WaitStep};
-use crate::{Clerk, KV_REQUEST, KvCall, KvExtras, KvOptions, KvServer};
+use crate::{Clerk, KV_REQUEST, KvCall, KvOptions};
 use oarlock_front_end::command::parse::value_of;
 
 const LONG: Duration = Duration::from_secs(30);
@@ -199,31 +197,6 @@ fn wrong_commands_get_errors_that_say_what_is_wrong() {
     ] {
         let message = clerk.command(line.split_whitespace()).unwrap_err().to_string();
         assert!(message.starts_with(beginning), "{line}: {message}");
-    }
-}
-
-#[virtual_time::test]
-fn a_store_at_level_one_names_the_level_and_is_sent_nothing_new() {
-    let me = PeerId(1);
-    let alone = oarlock_raft::Cluster::of(me, [].into());
-    let extras = KvExtras { hold_level: Some(Level::ONE), ..KvExtras::default() };
-    let disk = Box::new(MemoryPersister::new());
-    let server = KvServer::open_with(me, alone, disk, KvOptions::default(), extras).unwrap();
-    let service = server.service();
-    let mut clerk = Clerk::new(vec![intercepting_end(move |method, args, done| {
-        assert!(method == KV_REQUEST && !has_batch(method, &args));
-        service.handle(method.name, &args, done).unwrap();
-    })]);
-
-    assert_eq!(clerk.command(["INCR", "n"]), Ok(Value::Integer(1)));
-    for error in [
-        clerk.command(["LPUSH", "jobs", "a"]).unwrap_err(),
-        clerk.pop("jobs", LONG).unwrap_err(),
-        server.client().pop("jobs", LONG).unwrap_err(),
-    ] {
-        let is_clear =
-            matches!(&error, Error::Unsupported { reason, .. } if reason.contains("level"));
-        assert!(is_clear, "{error}");
     }
 }
 

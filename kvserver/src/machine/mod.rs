@@ -377,13 +377,13 @@ impl KvMachine {
         if request.has_outdated_callers(&self.keyspace) {
             request.to_mut().check_callers(&self.keyspace);
         }
-        self.read_work(&request.work_at(self.level()), stamp)
+        self.read_work(&request.work(), stamp)
     }
 
     /// Like [`read_request`](Self::read_request), but only for a cheap read with a short result. Returns `None` if the
     /// request needs more work, or might block on disk I/O.
     pub(crate) fn peek(&self, request: &ServiceRequest, stamp: Option<&Stamp>) -> Option<Answers> {
-        let batch = request.batch_at(self.level())?;
+        let batch = request.batch.as_ref()?;
         let is_in_memory = self.state_bytes()? <= memory::limit().bytes / 2;
         if !is_in_memory
             || self.keyspace.sharding().is_on

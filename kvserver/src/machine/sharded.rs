@@ -20,9 +20,8 @@ use oarlock_rpc::codec::CodecError;
 use super::{KeyCounts, KvMachine, snapshot};
 use crate::service::request::{RequestOutcome, ShardCall, Work};
 
-/// A function that validates an encoded command for the `ShardState`. It fails unless this build, and every other build
-/// that supports the given feature level, can decode the command.
-pub type CommandCheck = fn(&[u8], Level) -> Result<(), CodecError>;
+/// A function that validates an encoded command for the `ShardState`. It fails unless this build can decode it.
+pub type CommandCheck = fn(&[u8]) -> Result<(), CodecError>;
 
 /// A function that extracts the clients' operations from an encoded command for the `ShardState`. It returns `None` if
 /// the command may also touch keys that those operations do not name.
@@ -44,7 +43,7 @@ pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
 
     /// The check that a command must pass before a leader appends it. By default every command passes.
     fn command_check(&self) -> CommandCheck {
-        |_, _| Ok(())
+        |_| Ok(())
     }
 
     /// Returns the function with which a leader finds the keys that a command may touch. The default function reports
@@ -203,7 +202,7 @@ impl KvMachine {
 impl KvMachine {
     /// The check of the shard state's commands. Without a shard state every command passes.
     pub(crate) fn command_check(&self) -> CommandCheck {
-        self.shard_state.as_ref().map_or(|_, _| Ok(()), |shard_state| shard_state.command_check())
+        self.shard_state.as_ref().map_or(|_| Ok(()), |shard_state| shard_state.command_check())
     }
 
     /// Executes the `work` of the entry at `index`. A command for the `ShardState` is passed to it, and other
@@ -241,7 +240,7 @@ impl KvMachine {
     /// decode must therefore come from a newer build. Up to level 2, a leader may append arbitrary bytes that a client
     /// has sent, and all replicas skip those.
     fn check_skipped(&self, index: u64, call: ShardCall<'_>) -> Result<(), CodecError> {
-        let Err(error) = self.command_check()(call.command, self.level()) else { return Ok(()) };
+        let Err(error) = self.command_check()(call.command) else { return Ok(()) };
         if self.level() > Level::TWO {
             let reason = format!("it is of a later build ({error})");
             return Err(CodecError::Malformed { type_name: "a command for a group", reason });

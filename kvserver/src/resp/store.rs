@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use oarlock_front_end::resp::{CaughtUp, Done, Store};
+use oarlock_front_end::resp::{BatchRequest, CaughtUp, Done, Store};
 use oarlock_front_end::{BatchDone, BatchResult, KeyCounts, LevelReport, Listeners, NodeStatus};
-use oarlock_keyspace::{Answers, Batch, Callers, Level, Op, Settings, SizeLimits};
+use oarlock_keyspace::{Answers, Level, Op, Settings, SizeLimits};
 use oarlock_sync::threads::ThreadSupervisor;
 
 use crate::service::client::LocalClient;
@@ -22,21 +22,11 @@ impl Store for LocalClient {
         Some(self.node.replicated.raft().thread_supervisor().clone())
     }
 
-    fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
-        LocalClient::execute_shared(self, ops, batch, done);
-    }
-
-    fn execute_for(
-        &self,
-        callers: Callers,
-        admitted_at: Instant,
-        ops: Vec<Op>,
-        batch: Batch,
-        done: BatchDone,
-    ) {
+    fn execute_batch(&self, request: BatchRequest, done: BatchDone) {
+        let BatchRequest { ops, batch, callers, admitted_at } = request;
         let mut request = ServiceRequest::new(Action::Execute(ops), Some(batch));
-        request.admitted_at = Some(admitted_at);
-        self.submit(request.on_behalf_of(Some(callers)), |result| {
+        request.admitted_at = admitted_at;
+        self.submit(request.on_behalf_of(callers), |result| {
             done(BatchResult::Whole(result.map(Answers::from)));
         });
     }
@@ -99,10 +89,6 @@ impl Store for LocalClient {
 
     fn check_level(&self, needed: Level) -> Result<(), String> {
         LocalClient::check_level(self, needed)
-    }
-
-    fn known_level(&self) -> Level {
-        LocalClient::known_level(self)
     }
 
     fn listeners(&self) -> Option<Arc<Listeners>> {

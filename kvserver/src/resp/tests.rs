@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use oarlock_front_end::{BatchDone, BatchResult, ExecuteError, KeyCounts, Listeners, NodeStatus};
-use oarlock_keyspace::{Answer, Batch, Callers, Op, OpError, Settings};
+use oarlock_keyspace::{Answer, Op, OpError, Settings};
 use oarlock_rpc::{codec, promise};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
@@ -68,20 +68,13 @@ impl Store for Frozen {
         });
     }
 
-    fn execute_for(
-        &self,
-        callers: Callers,
-        at: Instant,
-        ops: Vec<Op>,
-        batch: Batch,
-        done: BatchDone,
-    ) {
+    fn execute_batch(&self, request: BatchRequest, done: BatchDone) {
         let failure = self.failure.lock().take();
         if let Some(error) = failure {
             return done(BatchResult::Whole(Err(error)));
         }
         self.apply_late_settings();
-        self.client.execute_for(callers, at, ops, batch, done);
+        self.client.execute_batch(request, done);
     }
 
     fn key_counts(&self) -> KeyCounts {

@@ -8,7 +8,6 @@ use std::time::Instant;
 use oarlock_front_end::{ClerkError, ExecuteError};
 use oarlock_keyspace::{Answer, Op};
 use oarlock_labrpc::Network;
-use oarlock_raft::Vouch;
 use oarlock_rpc::{Completion, End, Method, UnknownMethod, codec};
 use oarlock_sessions::table::ClientId;
 use oarlock_storage::{MemoryPersister, MemoryRoom};
@@ -23,7 +22,6 @@ pub(crate) struct Cluster {
     pub(crate) servers: Vec<KvServer>,
     persisters: Vec<MemoryPersister>,
     options: KvOptions,
-    hold_level: Option<Level>,
     /// Counts how often a node has been opened, so that the ends of each start have unique names.
     generation: usize,
 }
@@ -38,15 +36,9 @@ impl Cluster {
 
     /// Starts `n` nodes, without waiting for a leader.
     pub(crate) fn start(n: usize, options: KvOptions) -> Self {
-        Self::start_holding(None, n, options)
-    }
-
-    /// Like [`start`](Self::start), with nodes that agree to no level above `hold_level`.
-    pub(crate) fn start_holding(hold_level: Option<Level>, n: usize, options: KvOptions) -> Self {
         let network = Network::new(7);
         let persisters = (0..n).map(|_| MemoryPersister::new()).collect();
-        let mut cluster =
-            Self { network, servers: vec![], persisters, options, hold_level, generation: 0 };
+        let mut cluster = Self { network, servers: vec![], persisters, options, generation: 0 };
         for me in 0..n {
             let server = cluster.open(me);
             cluster.servers.push(server);
@@ -66,9 +58,7 @@ impl Cluster {
         let persister = Box::new(self.persisters[me].clone());
         let id = PeerId(me as u64);
         let members = oarlock_raft::Cluster::of(id, peers);
-        let extras = KvExtras { hold_level: self.hold_level, ..KvExtras::default() };
-        let server =
-            KvServer::open_with(id, members, persister, self.options.clone(), extras).unwrap();
+        let server = KvServer::open(id, members, persister, self.options.clone()).unwrap();
         self.network.add_server(me, Arc::new(server.services()));
         server
     }
@@ -363,7 +353,7 @@ fn session_lost_during_a_request_makes_its_result_unknown() {
         let executed = Completion::new(move |_| {
             let client = ClientId::random(2);
             let request = Request { client, seq: 1, acked_below: 1, ops: append("other", "x") };
-            let forwarded = Some(Vouch { peer: PeerId(1), term: 0, applied: 0 });
+            let forwarded = Some(crate::Forwarded::default());
             let call = KvCall { forwarded, request };
             let evicted = Completion::new(move |_| drop(done));
             then.start(KV_REQUEST, codec::encode(&call).unwrap(), evicted);

@@ -22,7 +22,6 @@ use oarlock_rpc::codec::{self, Wire};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::level::manager::LevelManager;
 use super::maintenance::Maintenance;
 use crate::machine::PublishedMaintenance;
 
@@ -131,7 +130,6 @@ struct Answers {
 /// The part of the node heartbeat with which the leader of one group asks its members for their capacities.
 pub(crate) struct CapacitySection {
     pub(crate) tracker: Arc<CapacityTracker>,
-    pub(crate) levels: Arc<LevelManager>,
     pub(crate) raft: Raft,
     pub(crate) group: u64,
 }
@@ -143,7 +141,7 @@ impl Section for CapacitySection {
         if !leads || !(is_new_term || beat.is_every(ROUND_INTERVAL)) {
             return;
         }
-        if self.tracker.own().is_none() || !self.levels.may_reach(Maintenance::LEVEL) {
+        if self.tracker.own().is_none() {
             return;
         }
 

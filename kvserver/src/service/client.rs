@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_front_end::ExecuteError;
 use oarlock_front_end::NodeStatus;
-use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
+use oarlock_keyspace::{Answers, Level, Op, Settings};
 use oarlock_rpc::promise;
 
 use crate::machine::KeyCounts;
@@ -77,19 +77,7 @@ impl LocalClient {
         self.group.requester.attempts.execute(ops, None, done);
     }
 
-    /// Like [`execute_with`](Self::execute_with), but `ops` holds the commands of several independent clients. `batch`
-    /// says which operations belong to which client. From feature level 2 on, an answer may say that its operation [is
-    /// postponed](crate::Answer::is_postponed). Such an operation was not executed, and the caller must send it again.
-    pub fn execute_shared(
-        &self,
-        ops: Vec<Op>,
-        batch: Batch,
-        done: impl FnOnce(Result<Answers, ExecuteError>) + Send + 'static,
-    ) {
-        self.group.requester.attempts.execute(ops, Some(batch), done);
-    }
-
-    /// Like [`execute_shared`](Self::execute_shared), for any request, and with a typed outcome.
+    /// Like [`execute_with`](Self::execute_with), for any request, and with a typed outcome.
     #[doc(hidden)]
     pub fn submit(
         &self,
@@ -117,13 +105,6 @@ impl LocalClient {
     /// See [`Store::check_level`](crate::resp::Store::check_level).
     pub fn check_level(&self, needed: Level) -> Result<(), String> {
         self.node.level_manager.check(needed)
-    }
-
-    /// The highest feature level that this node knows the store to have. The local replica may still be at a lower
-    /// level, if it has not applied the raise yet.
-    #[doc(hidden)]
-    pub fn known_level(&self) -> Level {
-        self.group.context().known_level()
     }
 
     /// The settings as far as this node has applied them.

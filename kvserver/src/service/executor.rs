@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{Answer, Answers, Batch, Level, OpError};
+use oarlock_keyspace::{Answer, Answers};
 use oarlock_raft::{PeerId, ReadError, Replicated, SubmitError, Term};
 use oarlock_rpc::codec::{self, CodecError};
 use oarlock_sessions::table::Refused;
@@ -40,7 +40,7 @@ pub(crate) struct Executor {
     pub(crate) workload: Arc<WorkloadWatch>,
     pub(crate) evictor: Arc<Evictor>,
     uploads: Arc<Uploads>,
-    check_shard_command: CommandCheck,
+    command_check: CommandCheck,
     /// The latest term in which this peer has stamped a tick or a write.
     stamped_in: AtomicU64,
 }
@@ -53,7 +53,7 @@ impl Executor {
         workload: &Arc<WorkloadWatch>,
         timekeeper: Arc<Timekeeper>,
         evictor: Arc<Evictor>,
-        check_shard_command: CommandCheck,
+        command_check: CommandCheck,
     ) -> Self {
         Self {
             me,
@@ -64,7 +64,7 @@ impl Executor {
             workload: Arc::clone(workload),
             evictor,
             uploads: Uploads::new(replicated.clone()),
-            check_shard_command,
+            command_check,
             stamped_in: 0.into(),
         }
     }
@@ -75,32 +75,11 @@ impl Executor {
         if leader == Some(self.me) { Ok(term) } else { Err(KvReply::NotLeader { leader }) }
     }
 
-    /// Removes from `request` the metadata that a member at feature `level` could not decode. If the request cannot run
-    /// at that level, returns the reply that rejects it.
-    pub(super) fn fit_to_level(
-        &self,
-        request: &mut Arc<ServiceRequest>,
-        level: Level,
-    ) -> Result<(), KvReply> {
-        if !request.is_read() && !request.fits(level) {
-            Arc::make_mut(request).cut_down_for(level);
-        }
-        // The batch splits a client's commands into several linked parts, which this group's feature level does not
-        // support yet. The sender has seen the required level in group 1, and every group follows group 1's level. So a
-        // retry will soon succeed.
-        if level < Batch::LEVEL_OF_LINKS && request.batch.as_ref().is_some_and(Batch::has_links) {
-            return Err(KvReply::Superseded);
-        }
-        // The request settles the lease of a popped element in a way that this feature level cannot decode. A front end
-        // sends such operations in a separate request, so rejecting the request affects no client command. The popped
-        // elements return to their keys when their leases expire.
-        if request.ops().iter().any(|op| op.is_settlement_above(level)) {
-            let answers = vec![Answer::Error(OpError::LeaderOnly); request.list_len()];
-            return Err(KvReply::Answers(answers.into()));
-        }
+    /// Fails, with the reply that rejects it, if `request` would append a shard command that cannot be decoded.
+    pub(super) fn check_shard_command(&self, request: &ServiceRequest) -> Result<(), KvReply> {
         if let Action::CallShard { command, .. } = &request.action
             && !request.is_read()
-            && let Err(error) = (self.check_shard_command)(command, level)
+            && let Err(error) = (self.command_check)(command)
         {
             log::warn!(target: "CLNT", "refused a shard command that this group cannot decode: {error}");
             return Err(KvReply::Answers(vec![Answer::Nil].into()));
@@ -132,9 +111,7 @@ impl Executor {
         };
         match entry {
             Ok(bytes) if bytes.len() > REQUEST_BYTES_MAX => {
-                if self.level_manager.level.get() < Maintenance::LEVEL
-                    || !self.limits.takes_request_of(bytes.len())
-                {
+                if !self.limits.takes_request_of(bytes.len()) {
                     return done(KvReply::TooLarge);
                 }
                 if self.limits.capacity.state.lacks_room_for(bytes.len() as u64) {
@@ -150,14 +127,14 @@ impl Executor {
         }
     }
 
-    /// Appends the maintenance `entry`, if this peer leads and the feature level supports such entries. `done` runs
+    /// Appends the maintenance `entry`, if this peer leads and has raised the group to a served level. `done` runs
     /// when the entry has been applied, has failed or was skipped.
     pub(super) fn append_maintenance(
         &self,
         entry: &Maintenance,
         done: impl FnOnce() + Send + 'static,
     ) {
-        if self.level_manager.level.get() < Maintenance::LEVEL {
+        if !self.level_manager.is_served() {
             return done();
         }
         self.replicated.submit_encoded_with(codec::encode(entry), move |_| done());

@@ -23,9 +23,8 @@ pub(crate) struct FeedPoll {
     /// If set, the replica replies as soon as it has applied this entry. Otherwise the call is a long poll that waits
     /// for events.
     pub(super) through: Option<EntryId>,
-    /// Whether the caller needs the names of the changed keys, because its clients use client-side caching. That
-    /// feature needs feature level 3. The flag is encoded only if it is set, so other polls keep the encoding that
-    /// older releases read.
+    /// Whether the caller needs the names of the changed keys, because its clients use client-side caching. The flag
+    /// follows the other fields, and is encoded only if it is set.
     #[serde(skip)]
     pub(super) wants_changes: bool,
 }
@@ -51,8 +50,7 @@ impl FeedPoll {
 
     /// Serves a poll from another node with the local replica `node`.
     pub(crate) fn serve(self, node: &Node, reply: Completion) {
-        let level = Arc::clone(&node.level_manager.level);
-        self.ask_if_healthy(node, None, move |batch| match batch.map(|it| it.encode(level.get())) {
+        self.ask_if_healthy(node, None, move |batch| match batch.map(|it| it.encode()) {
             Some(Ok(bytes)) => reply.reply(bytes),
             Some(Err(error)) => {
                 log::error!(target: "CLNT", "cannot encode a batch of change feed events: {error}");

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use oarlock_front_end::resp::{Forwarder, ReplyBudget};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::MemoryMeter;
-use oarlock_rpc::{End, Completion, Service, UnknownMethod};
+use oarlock_rpc::{Completion, End, Service, UnknownMethod};
 
 use crate::service::capacity::KV_CAPACITY;
 use crate::service::feed_poll::{FeedPoll, KV_FEED_POLL};
-use crate::service::level::known::KnownLevel;
 use crate::service::level::report::KV_LEVEL;
 use crate::service::messages::{
     AnyLength, KV_CLOCK, KV_LONG_REQUEST, KV_REQUEST, KV_STATUS, KvCall, KvReply,
@@ -21,11 +20,6 @@ use crate::service::request::ServiceRequest;
 use crate::service::waits::Waits;
 use crate::service::waits::messages::KV_WAIT;
 use crate::service::workload::KV_WORKLOAD;
-
-/// An RPC that only release 0.3.0 sends, to ask the leader of group 1 for permission to run a slow command. If the call
-/// fails, the calling node grants the permission itself. This build therefore just fails the call. It still recognizes
-/// the name, because an unknown method would be logged as a warning.
-const KV_ASK_TURN: &str = "Kv.AskTurn";
 
 /// The server side of the key-value service.
 pub(crate) struct KvService {
@@ -69,8 +63,6 @@ impl Service for KvService {
                     log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}");
                 }
             }
-        } else if method == KV_ASK_TURN {
-            drop(reply);
         } else if method == KV_FEED_POLL.name {
             if let Ok(poll) = FeedPoll::decode(args) {
                 poll.serve(&self.node, reply);
@@ -113,10 +105,10 @@ impl KvService {
             && let (_, leader) = self.node.replicated.leader()
             && let Route::Peer(leader) = self.node.route_to(leader)
         {
-            return self.forward(&ServiceRequest::from(call.request), &*leader, reply);
+            return forward(&ServiceRequest::from(call.request), &*leader, reply);
         }
 
-        let assumed_level = call.cut_down_for();
+        let lacks_metadata = call.lacks_metadata();
         let request = Arc::new(ServiceRequest::from(call.request));
         let is_read = request.is_read();
         let budget = budget_for(&self.node, &reply);
@@ -135,7 +127,7 @@ impl KvService {
         // reference: it is encoded when it is appended, and can be freed before it is applied.
         let pending_read = is_read.then(|| Arc::clone(&request));
         let budget = budget.map(|(budget, forwarder)| (Arc::clone(budget), forwarder));
-        self.node.queue.submit(request, assumed_level, move |result| {
+        self.node.queue.submit(request, lacks_metadata, move |result| {
             answer_if_admitted(reply, result, |bytes| {
                 budget
                     .is_none_or(|(budget, forwarder)| budget.admit_reply(forwarder, bytes, is_read))
@@ -143,39 +135,14 @@ impl KvService {
             drop(pending_read);
         });
     }
-
-    /// Sends a clerk's `request` on to the `leader`, whose reply goes back byte for byte.
-    fn forward(&self, request: &ServiceRequest, leader: &dyn End, reply: Completion) {
-        let known_level = &self.node.level_manager.known;
-        let level = known_level.get();
-        let reply = if request.has_note_above(level) {
-            learning_level(Arc::clone(known_level), reply)
-        } else {
-            reply
-        };
-        match request.encode_forwarded(level) {
-            Ok(args) => leader.start(request.method(), args, reply),
-            Err(error) => log::warn!(target: "CLNT", "a call cannot be forwarded: {error}"),
-        }
-    }
 }
 
-/// Wraps the reply slot of a forwarded request from which this node has removed metadata, because it assumed a feature
-/// level that does not support that metadata. If the leader replies that the level is higher, this node records the
-/// level and tells the clerk to resend the request. Any other reply is passed through.
-fn learning_level(known_level: Arc<KnownLevel>, clerk: Completion) -> Completion {
-    const LEVEL_REPLY_BYTES_MAX: usize = 64;
-
-    Completion::new(move |bytes: Option<Vec<u8>>| {
-        let short = bytes.as_deref().filter(|bytes| bytes.len() <= LEVEL_REPLY_BYTES_MAX);
-        match short.and_then(|bytes| codec::decode::<KvReply>(bytes).ok()?.higher_level()) {
-            Some(level) => {
-                known_level.hear(level);
-                answer(clerk, KvReply::Superseded);
-            }
-            None => clerk.complete(bytes),
-        }
-    })
+/// Sends a clerk's `request` on to the `leader`, whose reply goes back byte for byte.
+fn forward(request: &ServiceRequest, leader: &dyn End, reply: Completion) {
+    match request.encode_forwarded() {
+        Ok(args) => leader.start(request.method(), args, reply),
+        Err(error) => log::warn!(target: "CLNT", "a call cannot be forwarded: {error}"),
+    }
 }
 
 /// The budget that limits `reply`, and its recipient. Returns `None` unless the caller is another node.

@@ -66,8 +66,7 @@ impl LimitManager {
     /// it does not reject valid commands just after it starts. The state machine checks the limits again.
     pub(crate) fn size_limits(&self) -> SizeLimits {
         let settings = self.settings.get();
-        let is_unknown =
-            settings.member_memory() == 0 && self.level_manager.may_reach(Maintenance::LEVEL);
+        let is_unknown = settings.member_memory() == 0;
         match is_unknown.then(|| self.capacity.own()).flatten() {
             Some(own) => settings.size_limits_at(own.memory_bytes),
             None => settings.size_limits(),

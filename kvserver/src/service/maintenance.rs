@@ -2,8 +2,7 @@
 //!
 //! These entries pause key expiry during a slow command, and extend the leases of popped elements for that time. They
 //! also carry the pieces of a request above 8 MiB, record the limits that are derived from the members' memory and
-//! disks, and evict keys. Their first byte differs from the first byte of a request, so no client can forge one. They
-//! exist from feature level 3 on.
+//! disks, and evict keys. Their first byte differs from the first byte of a request, so no client can forge one.
 
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::eviction::Choice;

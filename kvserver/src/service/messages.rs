@@ -8,7 +8,7 @@
 //! |---|---|
 //! | [`Action::Execute`] | the operations |
 //! | [`Action::CallShard`] | one [`Op::Sharded`] |
-//! | [`Action::AskReadIndex`] | one read of a command that no table has, to which a leader of the first release replies with an error |
+//! | [`Action::AskReadIndex`] | one read of a command that no table has |
 //! | [`Action::RaiseLevel`] | one [`Op::RaiseLevel`], as the whole of an entry without a sequence number |
 //! | the batch | then an [`Op::Batch`] |
 //! | the callers | then an [`Op::Callers`] |
@@ -18,28 +18,23 @@
 //! meaning. Such a *stray* operation is treated as an ordinary operation of [`Action::Execute`], and the store answers
 //! it with [`Answer::Nil`]. The exception is a stray `RaiseLevel`, for which the leader rejects the whole request.
 //!
-//! The batch layout (which operations belong to which client) and the callers (the ACL users) are request metadata,
-//! called *notes* in the code. A leader at a lower feature level may be unable to decode them. So a node that forwards
-//! a request omits any metadata that the group's level does not support. The node's knowledge of that level may be
-//! stale, so the call states which level the node assumed. If the real level is higher, the leader replies with that
-//! level instead of executing the request. The node then resends the request with the metadata.
+//! The batch layout (which operations belong to which client) and the callers (the ACL users) are request metadata.
 //!
-//! The encoding has no field names or tags, so no field of these types may be added, removed or reordered. The
-//! encodings that exist only for earlier releases are in `compatibility`.
+//! The encoding has no field names or tags, so no field of these types may be added, removed or reordered.
 
-mod compatibility;
+mod metadata;
 
 pub(crate) use oarlock_front_end::REQUEST_BYTES_MAX;
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::{Answer, Answers, Batch, Bytes, Callers, Level, Op, OpError, Protocol};
-use oarlock_raft::{EntryId, PeerId, Vouch};
+use oarlock_raft::{EntryId, PeerId};
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::{self, CodecError, Wire};
 use oarlock_sessions::table::{ClientId, Refused};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Serialize, Serializer};
 
-use self::compatibility::{Forwarded, Metadata};
+use self::metadata::Metadata;
 use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall, Work};
 
 /// The method that carries a [`KvCall`].
@@ -63,9 +58,8 @@ pub(crate) const KV_CLOCK: Method = Method::urgent("Kv.Clock");
 pub struct Request<B = Bytes> {
     /// The client that sent the request.
     pub client: ClientId,
-    /// The client's sequence number for the request, counted from 1. A retry has the same number. In logs of earlier
-    /// releases, the upper bits may identify a [predecessor](Self::behind): an earlier request of this client that must
-    /// be executed first.
+    /// The client's sequence number for the request, counted from 1. A retry has the same number. In a stored log, the
+    /// upper bits may identify a *predecessor*: an earlier request of this client that must be executed first.
     pub seq: u64,
     /// The client promises never to send a request with a lower sequence number again: each of
     /// those has been answered or abandoned.
@@ -101,7 +95,6 @@ impl<B> Request<B> {
     pub fn number(&self) -> u64 {
         self.seq % (1 << NUMBER_BITS)
     }
-
 }
 
 impl Request {
@@ -133,12 +126,20 @@ impl Wire for AnyLength {
 /// A request on its way to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvCall {
-    /// `Some` if a server has forwarded the call, which is then not forwarded again. The forwarding server may have
-    /// omitted request metadata that it thought the group's feature level does not support. In that case
-    /// `Vouch::applied` holds the level that it assumed. Earlier releases ignore the content.
-    pub forwarded: Option<Vouch>,
+    /// `Some` if a server has forwarded the call, which is then not forwarded again.
+    pub forwarded: Option<Forwarded>,
     /// The request. For a [read](Self::is_read), its client is ignored.
     pub request: Request,
+}
+
+/// The mark of a call that a server has forwarded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forwarded {
+    /// Sent as zeros, and ignored.
+    reserved: (u64, u64),
+    /// This build sends 0. A node of release 0.5.0 whose replica lags may take the group for one of a level without
+    /// request metadata. It then omits the metadata, and names that level here.
+    assumed_level: u64,
 }
 
 impl KvCall {
@@ -148,10 +149,10 @@ impl KvCall {
         Self { forwarded: None, request }
     }
 
-    /// The feature level that the forwarding server assumed for the group, if it has omitted request metadata because
-    /// that level does not support it.
-    pub(crate) fn cut_down_for(&self) -> Option<Level> {
-        Forwarded::from(self.forwarded?).assumed_level
+    /// Whether the forwarding server has omitted the request's metadata. The leader must not execute such a request. It
+    /// replies with [`RequestOutcome::LevelIsHigher`], and the server then sends the request again, whole.
+    pub(crate) fn lacks_metadata(&self) -> bool {
+        self.forwarded.is_some_and(|mark| mark.assumed_level != 0)
     }
 
     /// Whether the call can bypass the log: it only reads, and has no sequence number.
@@ -207,9 +208,6 @@ pub enum KvReply {
     },
     /// Not executed: the disks of a majority are full.
     NoSpace,
-    /// Tells the server that forwarded a read to serve the read itself. Only servers of earlier releases send this
-    /// reply, and only to each other.
-    ReadThere,
 }
 
 impl Wire for KvReply {
@@ -358,29 +356,6 @@ impl ServiceRequest {
         Self { callers: callers.filter(|callers| !callers.is_empty()), ..self }
     }
 
-    /// Whether the request has metadata that `level` does not support.
-    pub(crate) fn has_note_above(&self, level: Level) -> bool {
-        self.batch_at(level).is_some() != self.batch.is_some()
-            || self.callers_at(level).is_some() != self.callers.is_some()
-    }
-
-    /// Whether feature `level` supports all metadata of the request. This also checks for metadata operations that a
-    /// clerk has put among the ordinary operations.
-    pub(crate) fn fits(&self, level: Level) -> bool {
-        level >= Level::HIGHEST
-            || !(self.has_note_above(level) || self.ops().iter().any(|op| is_note_above(op, level)))
-    }
-
-    /// Removes the metadata that `level` does not support, also from the stray operations.
-    pub(crate) fn cut_down_for(&mut self, level: Level) {
-        self.batch.take_if(|_| level < Batch::LEVEL);
-        self.callers.take_if(|_| level < Callers::LEVEL);
-        if let Action::Execute(ops) = &mut self.action {
-            ops.retain(|op| !is_note_above(op, level));
-            self.action = Action::from_list(std::mem::take(ops));
-        }
-    }
-
     /// The bytes of this request as a log entry.
     pub(crate) fn encode(&self) -> Result<Vec<u8>, CodecError> {
         self.encode_stamped(self.stamp)
@@ -388,31 +363,17 @@ impl ServiceRequest {
 
     /// The same with another `stamp`, so that a leader need not copy the request.
     pub(crate) fn encode_stamped(&self, stamp: Option<Stamp>) -> Result<Vec<u8>, CodecError> {
-        codec::encode_as::<AnyLength>(&self.as_request(Level::HIGHEST, stamp))
+        codec::encode_as::<AnyLength>(&self.as_request(stamp))
     }
 
-    /// Encodes this request as a forwarded [`KvCall`]. `level` is the feature level that the group is known to have.
-    /// Metadata that needs a higher level is omitted.
-    pub(crate) fn encode_forwarded(&self, level: Level) -> Result<Vec<u8>, CodecError> {
-        let mark = Forwarded { assumed_level: self.has_note_above(level).then_some(level) };
-        codec::encode_as::<AnyLength>(&(
-            Some(Vouch::from(mark)),
-            self.as_request(level, self.stamp),
-        ))
+    /// Encodes this request as a forwarded [`KvCall`].
+    pub(crate) fn encode_forwarded(&self) -> Result<Vec<u8>, CodecError> {
+        codec::encode_as::<AnyLength>(&(Some(Forwarded::default()), self.as_request(self.stamp)))
     }
 
-    /// A value that serializes like a [`Request`] with the metadata that `level` supports, without copying the
-    /// operations.
-    fn as_request(&self, level: Level, stamp: Option<Stamp>) -> impl Serialize {
-        (self.client, self.seq(), self.acked_below, List { request: self, level, stamp })
-    }
-}
-
-fn is_note_above(op: &Op, level: Level) -> bool {
-    match op {
-        Op::Batch(_) => level < Batch::LEVEL,
-        Op::Callers(_) => level < Callers::LEVEL,
-        _ => false,
+    /// A value that serializes like a [`Request`], without copying the operations.
+    fn as_request(&self, stamp: Option<Stamp>) -> impl Serialize {
+        (self.client, self.seq(), self.acked_below, List { request: self, stamp })
     }
 }
 
@@ -442,8 +403,6 @@ impl From<ServiceRequest> for Request {
 /// Has the encoding of the list of operations in a [`Request`].
 struct List<'a> {
     request: &'a ServiceRequest,
-    /// Metadata that this level does not support is left out.
-    level: Level,
     stamp: Option<Stamp>,
 }
 
@@ -451,8 +410,8 @@ impl Serialize for List<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self { request: ServiceRequest { action, .. }, stamp, .. } = self;
         let metadata = [
-            self.request.batch_at(self.level).map(Metadata::Batch),
-            self.request.callers_at(self.level).map(Metadata::Callers),
+            self.request.batch.as_ref().map(Metadata::Batch),
+            self.request.callers.as_ref().map(Metadata::Callers),
             stamp.as_ref().map(Metadata::Stamp),
         ];
         let len = self.request.action_len() + metadata.iter().flatten().count();
@@ -489,17 +448,6 @@ impl<'a> ShardCall<'a> {
     /// and answers it with `Nil`.
     pub(crate) fn to_stray_op(self) -> Op<&'a [u8]> {
         Op::Sharded { writes: false, call: self.command }
-    }
-}
-
-impl KvReply {
-    /// The leader's level, if this is the outcome [`RequestOutcome::LevelIsHigher`].
-    pub(crate) fn higher_level(&self) -> Option<Level> {
-        let Self::Answers(answers) = self else { return None };
-        let [Answer::Error(OpError::LevelIsHigher), Answer::Integer(level)] = **answers else {
-            return None;
-        };
-        Some(Level::new(level.try_into().ok()?))
     }
 }
 

@@ -14,7 +14,6 @@ use oarlock_front_end::listeners::Listeners;
 use oarlock_front_end::listeners::change_feed::ChangeFeed;
 use oarlock_front_end::pauses::Pauses;
 use oarlock_front_end::resp::ReplyBudget;
-use oarlock_keyspace::Level;
 use oarlock_raft::{PeerId, Raft, Replicated};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, End, Method, URGENT_BYTES_MAX, promise};
@@ -26,7 +25,6 @@ use crate::machine::KvMachine;
 use crate::service::freshness::SharedFreshness;
 use crate::service::level::manager::LevelManager;
 use crate::service::limits::LimitManager;
-use crate::service::maintenance::Maintenance;
 use crate::service::messages::{KV_LONG_REQUEST, KV_REQUEST, KvCall, KvReply};
 use crate::service::queue::RequestQueue;
 use crate::service::request::ServiceRequest;
@@ -87,7 +85,7 @@ impl Node {
         request: Arc<ServiceRequest>,
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
-        self.queue.submit(request, None, done);
+        self.queue.submit(request, false, done);
     }
 
     /// This replica's reply to `Kv.Workload`, with which a sender asks whether its request is slow because the leader
@@ -132,19 +130,18 @@ impl Node {
         self.level_manager.run(was_empty, &self.replicated, || self.queue.wake(), record_limits);
     }
 
-    /// Sends `request` to the peer behind `end`, without the metadata that feature `level` does not support. `done`
-    /// runs once, with the reply or with `None` if the call or its reply was lost, and must not block.
+    /// Sends `request` to the peer behind `end`. `done` runs once, with the reply or with `None` if the call or its
+    /// reply was lost, and must not block.
     pub(crate) fn execute_there(
         end: &dyn End,
         request: &ServiceRequest,
-        level: Level,
         done: impl FnOnce(Option<KvReply>) + Send + 'static,
     ) {
-        let (method, args) = match request.encode_forwarded(level) {
+        let (method, args) = match request.encode_forwarded() {
             Ok(args) if args.len() <= URGENT_BYTES_MAX => (request.method(), args),
             Ok(args) if args.len() <= KvCall::MAX_BYTES => (Method::bulk(KV_REQUEST.name), args),
-            Ok(args) if level >= Maintenance::LEVEL => (KV_LONG_REQUEST, args),
-            _ => return done(Some(KvReply::TooLarge)),
+            Ok(args) => (KV_LONG_REQUEST, args),
+            Err(_) => return done(Some(KvReply::TooLarge)),
         };
         let done = |reply: Option<Vec<u8>>| {
             let is_long = reply.as_ref().is_some_and(|bytes| bytes.len() >= TRANSFER_BYTES_MIN);

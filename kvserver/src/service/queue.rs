@@ -34,8 +34,7 @@
 //! - The write would be the first timestamped entry of its group, and the leader has received no clock reading from
 //!   another node for about 2 s. Until then, the write waits in the queue (`Wait::Clock`). Group 1 is an exception: its
 //!   leader then uses its own clock instead of rejecting the write.
-//! - The request needs a feature level that group 1 already has, and that this group is about to reach. Or the sender
-//!   has omitted request metadata, because it assumed a lower level than this group has.
+//! - The sender has omitted the request's metadata.
 //!
 //! A write is also sent back, without effect, if its entry commits but its timestamp turns out to be from an earlier
 //! term.
@@ -66,11 +65,8 @@
 //! requests that may be slow, such as a clerk's, have no front end. For those, this queue makes the [fast
 //! attempt](Batch::trial), and then claims the slot itself.
 //!
-//! Two kinds of request skip the fast attempt, and wait for the slot from the start: a front end's request above about
-//! 8 MiB, and any script at feature level 1. Such a large request counts as a slow command in every rule on this page.
-//!
-//! Released names call a use of the slot a *turn* (`Batch::takes_turn`) and a fast attempt a *trial* (`Batch::trial`).
-//! Some names also call a timestamp a *stamp*, and request metadata a *note*.
+//! A front end's request above about 8 MiB skips the fast attempt, and waits for the slot from the start. It counts as a
+//! slow command in every rule on this page.
 //!
 //! After a slow command, its slot is released only when the requests that waited behind the command have been served. A
 //! short command therefore waits for at most one slow command, however many clients send slow ones. The slot is also
@@ -93,9 +89,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
-use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{Answer, Batch, Level, OpError};
+use oarlock_keyspace::{Answer, Batch, OpError};
 use oarlock_raft::EntryId;
 use parking_lot::Mutex;
 
@@ -103,7 +98,6 @@ use self::line::ClaimState;
 use self::slots::{SlotClaim, Slots};
 use crate::service::executor::Executor;
 use crate::service::in_doubt::{READ_WAIT_MAX, WritesInDoubt};
-use crate::service::maintenance::Maintenance;
 use crate::service::messages::{KvReply, REQUEST_BYTES_MAX};
 use crate::service::request::{RequestOutcome, Scheduling, ServiceRequest};
 use crate::service::timekeeper::NoStamp;
@@ -113,19 +107,16 @@ use crate::service::timing::{QUEUE_WAIT_MAX, TICK};
 /// at the call's [deadline](Call::deadline).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wait {
-    /// The leader may be about to raise the feature level, and a new store must execute its first request at the
-    /// highest level. Ends when the level thread has asked the members, and has raised the level if they agree.
-    /// After a raise, the request also waits until the new level's size limits have been applied, for at most 0.5 s.
+    /// The group is below the oldest served level, or is new and must execute its first request at the highest level.
+    /// Ends when the level thread has raised the level as far as it can. After a raise, the request also waits until the
+    /// size limits have been applied, for at most 0.5 s.
     FeatureLevel,
-    /// A new leader has not yet applied all entries of earlier leaders, and the request depends on them. Those entries
-    /// may raise the feature level, or may contain a slow command. Ends when a read barrier (an empty linearizable
-    /// read) confirms that they are applied. This is unrelated to the front end's `CatchUp`, in which a subscriber
-    /// waits for the change feed.
+    /// A new leader has not yet applied all entries of earlier leaders, and one of them is a slow command. Ends when a
+    /// read barrier (an empty linearizable read) confirms that they are applied. This is unrelated to the front end's
+    /// `CatchUp`, in which a subscriber waits for the change feed.
     CatchUp,
     /// A slow command of this group is running. If the write were appended now, its timestamp would be stale by the
     /// time it executes, and a lock that it takes could already be expired. Ends when the slow command is answered.
-    /// Below feature level 3 ([`Maintenance::LEVEL`]), the write is appended at once, and waits for the applier
-    /// instead.
     SlowCommand,
     /// The request is itself a slow command, and another request holds the slow-command slot. Ends when the slot is
     /// released. The request then either gets the slot, keeps waiting, or is [rejected](line) because it would wait too
@@ -158,9 +149,8 @@ type Done = Box<dyn FnOnce(KvReply) + Send>;
 struct Call {
     request: Arc<ServiceRequest>,
     done: Done,
-    /// The feature level that the sender assumed for this group. It is set only if the sender has omitted request
-    /// metadata that this level does not support.
-    assumed_level: Option<Level>,
+    /// See [`KvCall::lacks_metadata`](super::messages::KvCall::lacks_metadata).
+    lacks_metadata: bool,
     arrived_at: Instant,
     waits_for: Option<Wait>,
     /// The last write in doubt that a read waits for.
@@ -176,7 +166,7 @@ impl Call {
         Self {
             request,
             done,
-            assumed_level: None,
+            lacks_metadata: false,
             arrived_at: Instant::now(),
             waits_for: None,
             awaited_write: None,
@@ -191,11 +181,11 @@ impl Call {
         self.arrived_at + self.awaited_write.map_or(QUEUE_WAIT_MAX, |_| READ_WAIT_MAX)
     }
 
-    fn scheduling(&self, level: Level) -> Scheduling {
+    fn scheduling(&self) -> Scheduling {
         if self.has_failed_fast_attempt || self.claim.is_some() {
             return Scheduling::Slot;
         }
-        self.request.scheduling(level)
+        self.request.scheduling()
     }
 }
 
@@ -206,8 +196,6 @@ pub(crate) struct RequestQueue {
     /// The index of the group, counted from 0, so group 1 has the index 0.
     pub(crate) group: u64,
     in_doubt: WritesInDoubt,
-    /// The last term in which this peer, as the leader, has confirmed that it has applied all entries of earlier terms.
-    caught_up_in: AtomicU64,
     is_catching_up: AtomicBool,
     is_uploading: AtomicBool,
     /// Counts the calls of [`wake`](Self::wake). If the count changes while a thread is checking requests, a reason to
@@ -247,7 +235,6 @@ impl RequestQueue {
             slots,
             group,
             in_doubt,
-            caught_up_in: 0.into(),
             is_catching_up: false.into(),
             is_uploading: false.into(),
             wakes: 0.into(),
@@ -261,11 +248,11 @@ impl RequestQueue {
     pub(crate) fn submit(
         self: &Arc<Self>,
         request: Arc<ServiceRequest>,
-        assumed_level: Option<Level>,
+        lacks_metadata: bool,
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
         self.executor.evictor.evict_if_due();
-        self.admit(Call { assumed_level, ..Call::new(request, Box::new(done)) });
+        self.admit(Call { lacks_metadata, ..Call::new(request, Box::new(done)) });
     }
 
     /// Decides whether `call` may run now.
@@ -283,19 +270,9 @@ impl RequestQueue {
             return Verdict::Wait(Wait::FeatureLevel);
         }
 
-        // Metadata that the group's feature level does not support is omitted from a request. But a new leader may not
-        // know the real level yet, because unapplied entries of earlier leaders may raise it. So the leader applies
-        // those entries before it accepts a request with omitted metadata.
-        let lacks_metadata =
-            call.assumed_level.is_some() || !(is_read || request.fits(level_manager.known.get()));
-        if lacks_metadata && !self.has_caught_up() {
-            return Verdict::Wait(Wait::CatchUp);
-        }
-        let level = level_manager.known.get();
-        if call.assumed_level.is_some_and(|assumed| assumed < level)
-            && !NodeMistake::GoesByOwnLevel.is_made()
-        {
-            return Verdict::Reject(KvReply::Answers(RequestOutcome::LevelIsHigher(level).into()));
+        if call.lacks_metadata {
+            let outcome = RequestOutcome::LevelIsHigher(level_manager.level.get());
+            return Verdict::Reject(KvReply::Answers(outcome.into()));
         }
 
         if is_read && self.in_doubt.holds(request, &mut call.awaited_write, now) {
@@ -306,9 +283,9 @@ impl RequestQueue {
 
         // Only a front end's write, which is a batch, waits here for a slow command to end. A clerk's write skips this
         // wait, because a clerk has its own deadline and keeps resending the write.
-        let scheduling = call.scheduling(level);
+        let scheduling = call.scheduling();
         let is_batched_write = !is_read && request.batch.is_some();
-        if scheduling == Scheduling::AtOnce && is_batched_write && level >= Maintenance::LEVEL {
+        if scheduling == Scheduling::AtOnce && is_batched_write {
             if workload.has_slow_request() {
                 return Verdict::Wait(Wait::SlowCommand);
             }
@@ -447,13 +424,12 @@ impl RequestQueue {
     /// Serves `call` if it is a read, and otherwise appends it to the log. Returns the call unexecuted if it turns out
     /// to be too large for one log entry while another such request is being appended.
     fn run(self: &Arc<Self>, mut call: Call, stamp: Option<Stamp>) -> Option<Call> {
-        let level = self.executor.level_manager.known.get();
-        if let Err(refusal) = self.executor.fit_to_level(&mut call.request, level) {
+        if let Err(refusal) = self.executor.check_shard_command(&call.request) {
             (call.done)(refusal);
             return None;
         }
 
-        let is_fast_attempt = call.scheduling(level) == Scheduling::FastAttempt;
+        let is_fast_attempt = call.scheduling() == Scheduling::FastAttempt;
         let fast_attempt = is_fast_attempt.then(|| Arc::new(call.request.to_fast_attempt()));
         let attempt = Arc::clone(fast_attempt.as_ref().unwrap_or(&call.request));
         let entry = (!attempt.is_read()).then(|| attempt.encode_stamped(stamp.or(attempt.stamp)));
@@ -517,13 +493,11 @@ impl RequestQueue {
         let overruns = self.executor.workload.commands.overruns();
         Box::new(move |reply| {
             let Some(queue) = queue.upgrade() else { return done(reply) };
-            let Executor { workload, level_manager, .. } = &queue.executor;
+            let workload = &queue.executor.workload;
 
             // A use of the slot is *wasted* if a limit has aborted the command, and waiting slow commands may then be
-            // refused. Below `Maintenance::LEVEL`, some nodes may not keep their requests waiting for the end of a slow
-            // command. Every use counts as wasted at those levels, to keep the backlog of slow commands short.
-            let is_wasted = workload.commands.overruns() != overruns
-                || level_manager.level.get() < Maintenance::LEVEL;
+            // refused.
+            let is_wasted = workload.commands.overruns() != overruns;
             let counted = slot.finish(is_wasted);
             workload.set_slow_request(false);
 
@@ -566,18 +540,12 @@ impl RequestQueue {
         self.executor.replicated.read_with(move |_| drop(slot));
     }
 
-    /// Whether this peer leads, and has applied the entries of all earlier terms.
-    fn has_caught_up(&self) -> bool {
-        self.executor.leader_term() == Ok(self.caught_up_in.load(Ordering::Acquire))
-    }
-
     /// Starts a read barrier, unless one is in progress. The barrier is an empty linearizable read, which completes
     /// once all entries of earlier leaders are applied. That ends [`Wait::CatchUp`].
     fn catch_up(self: &Arc<Self>) {
         if self.is_catching_up.swap(true, Ordering::SeqCst) {
             return;
         }
-        let (term, _) = self.executor.replicated.leader();
         let queue = Arc::downgrade(self);
         self.executor.replicated.read_with(move |machine| {
             let Some(queue) = queue.upgrade() else { return };
@@ -585,7 +553,6 @@ impl RequestQueue {
             // Wake the queue only on success. A barrier can fail immediately, and waking would then start the next one
             // in a tight loop. After a failure, the next periodic check starts a new barrier.
             if machine.is_ok() {
-                queue.caught_up_in.store(term, Ordering::Release);
                 queue.wake();
             }
         });

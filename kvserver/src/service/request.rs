@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::commands::{DATA_COMMANDS, Flag, Group, ReplySize};
+use oarlock_keyspace::commands::{DATA_COMMANDS, Flag, ReplySize};
 use oarlock_keyspace::{
     Answers, Batch, Bytes, Callers, Keyspace, Level, LogEntry, Op, check_supported,
 };
@@ -83,8 +83,7 @@ pub enum RequestOutcome {
         /// used as a request id when the operations are forwarded to the group that owns their keys.
         index: Index,
     },
-    /// Nothing was executed. The sender assumed that the group has a lower feature level, and omitted request metadata
-    /// for that reason. The value is the group's actual level.
+    /// Nothing was executed. The sender has omitted the request's metadata. The value is the group's feature level.
     LevelIsHigher(Level),
     /// This attempt of a gateway's request was not executed, because of `CLIENT PAUSE`. The answers mark all its
     /// operations as postponed.
@@ -135,16 +134,7 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
 
     /// What the state machine executes for this request.
     pub(crate) fn work(&self) -> Work<'_, B> {
-        self.work_in(self.batch.as_ref())
-    }
-
-    /// Like [`work`](Self::work), for a read at feature `level`. If that level does not support batches, the request's
-    /// `batch` is ignored. That matches writes, from which the leader removes it.
-    pub(crate) fn work_at(&self, level: Level) -> Work<'_, B> {
-        self.work_in(self.batch_at(level))
-    }
-
-    fn work_in<'a>(&'a self, batch: Option<&'a Batch>) -> Work<'a, B> {
+        let batch = self.batch.as_ref();
         let callers = self.callers.as_ref();
         match &self.action {
             Action::CallShard { command, .. } => {
@@ -152,16 +142,6 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
             }
             _ => Work::Ops { ops: self.ops(), batch },
         }
-    }
-
-    /// The batch layout, if `level` supports that metadata.
-    pub(crate) fn batch_at(&self, level: Level) -> Option<&Batch> {
-        self.batch.as_ref().filter(|_| level >= Batch::LEVEL)
-    }
-
-    /// The callers, if `level` supports that metadata.
-    pub(crate) fn callers_at(&self, level: Level) -> Option<&Callers> {
-        self.callers.as_ref().filter(|_| level >= Callers::LEVEL)
     }
 
     /// Whether the permissions were checked against an older ACL than the one in `keyspace`.
@@ -206,15 +186,13 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
         self.calls_shard() || self.ops().iter().any(Op::needs_time)
     }
 
-    /// Decides when a leader at feature `level` executes the request, so that a slow request does not block the other
+    /// Decides when the leader executes the request, so that a slow request does not block the other
     /// clients.
-    pub(crate) fn scheduling(&self, level: Level) -> Scheduling {
+    pub(crate) fn scheduling(&self) -> Scheduling {
         let is_unbounded = || self.calls_shard() || self.ops().iter().any(may_be_long);
-        match self.batch_at(level) {
+        match &self.batch {
             Some(batch) if batch.takes_turn => Scheduling::Slot,
-            None if level >= Batch::LEVEL && is_unbounded() => Scheduling::FastAttempt,
-            // Below `Batch::LEVEL`, the log cannot represent a fast attempt. So a script always waits for the slot.
-            None if self.ops().iter().any(is_script) => Scheduling::Slot,
+            None if is_unbounded() => Scheduling::FastAttempt,
             _ => Scheduling::AtOnce,
         }
     }
@@ -295,10 +273,4 @@ fn may_be_long<B>(op: &Op<B>) -> bool {
             | Op::ScanKind { .. }
             | Op::Sharded { .. }
     )
-}
-
-fn is_script<B: AsRef<[u8]>>(op: &Op<B>) -> bool {
-    let Op::Command { words, .. } = op else { return false };
-    let command = words.first().and_then(|name| DATA_COMMANDS.find(name.as_ref()));
-    command.is_some_and(|command| command.group == Group::Scripting)
 }

@@ -51,7 +51,7 @@ pub(super) struct Attempts {
     pub(super) requests: PendingRequests,
     ids: Arc<RequestIds>,
     /// The highest feature level that group 1 is known to have. All other groups automatically follow that level.
-    pub(super) level: Arc<KnownLevel>,
+    level: Arc<KnownLevel>,
     long_work: Arc<LongWork>,
     /// When the latest acknowledgement is due.
     acknowledges_at: Mutex<Instant>,
@@ -145,7 +145,7 @@ impl Attempts {
     ) {
         let entry_in = |outcome| {
             let RequestOutcome::ReadIndex(id) = outcome else {
-                let reason = "the leader is of an earlier release".to_owned();
+                let reason = "the leader has sent no read index".to_owned();
                 return Err(ExecuteError::NoLeader { reason });
             };
             Ok(id)
@@ -155,12 +155,12 @@ impl Attempts {
     }
 
     /// Sends a request to the leader, unless an attempt is in flight to that leader. If no leader
-    /// is known or no request id is free, schedules a retry instead.
+    /// is known, the store is not known to have a served level, or no request id is free, schedules a retry instead.
     fn attempt(self: &Arc<Self>, id: PendingId) {
         // The request is already registered as pending. So if the leader changes after this lookup, `retry_all` resends
         // the request.
         let (leader, route) = self.leader_cache.route();
-        if matches!(route, Route::Nowhere) {
+        if matches!(route, Route::Nowhere) || !self.level.is_served() {
             return self.requests.retry(id, RETRY_PAUSE);
         }
 
@@ -190,19 +190,13 @@ impl Attempts {
             }
         };
         match route {
-            Route::Peer(end) => Node::execute_there(&**end, &request, self.level.get(), on_reply),
+            Route::Peer(end) => Node::execute_there(&**end, &request, on_reply),
             Route::Here(node) => node.execute_here(request, move |it| on_reply(Some(it))),
             Route::Nowhere => unreachable!("no attempt begins without a route"),
         }
     }
 
     fn on_reply(&self, id: PendingId, attempt: Attempt, asked: Leader, reply: Option<KvReply>) {
-        if let Some(level) = reply.as_ref().and_then(KvReply::higher_level) {
-            self.level.hear(level);
-            self.requests.on_reply(id, attempt, Some(KvReply::Superseded));
-            return self.requests.retry(id, Duration::ZERO);
-        }
-
         let has_better_route = match reply {
             Some(KvReply::NotLeader { leader }) => self.leader_cache.on_miss(asked, leader),
             None | Some(KvReply::Stopped { .. }) => self.leader_cache.on_miss(asked, None),

@@ -108,7 +108,7 @@ impl Watcher<'_> {
 
     /// Looks at the workload, and at a leader appends the [`Maintenance`] that is due.
     fn run_maintenance(&mut self, now: Instant) {
-        let Node { me, replicated, queue, workload, limits, level_manager, .. } = &**self.node;
+        let Node { me, replicated, queue, workload, limits, .. } = &**self.node;
         let executor = &queue.executor;
         let capacity = &limits.capacity;
         let status = replicated.status();
@@ -128,7 +128,7 @@ impl Watcher<'_> {
         if is_grace_over && (!is_paused || noted_for >= GRACE_MAX) {
             queue.end_rest();
         }
-        if status.leader != Some(*me) || !level_manager.may_reach(Maintenance::LEVEL) {
+        if status.leader != Some(*me) {
             return;
         }
 

@@ -1,7 +1,6 @@
-//! Checks that logs of feature level 5 replay exactly as in release 0.5.0. Most of the generated logs are the same as
-//! in `level_three`.
+//! Checks that logs of feature level 5 replay exactly as in release 0.5.0.
 //!
-//! The other logs cover what is new in level 5: the stream commands and options of Redis 8.2 and 8.4, and the ranks of
+//! These logs cover what is new in level 5: the stream commands and options of Redis 8.2 and 8.4, and the ranks of
 //! the claims to a full store's reserve.
 
 use oarlock_kvserver::{KvMachine, Level};
@@ -30,54 +29,10 @@ const NUMBERED_ENTRIES: &str = "\
     XCLAIM <stream> <group> <name> 0 1-0 1-1 2-0 7-0 FORCE";
 
 #[test]
-fn each_family_of_commands_replays_as_released() {
-    let digests = families::FAMILIES
-        .map(|family| format!("{} {:08x}", family.name, families::replay_at(Level::FIVE, &family)));
-    let released = [
-        "strings f80e1ae9",
-        "bits be4a0fae",
-        "keys 23a2ca27",
-        "databases f3e57583",
-        "lists 5f3e02c3",
-        "hashes ccd6d80c",
-        "field expiry 67e4d0a3",
-        "sets 045f6189",
-        "sorted sets 58dc0a88",
-        "geo 19c3e792",
-        "streams 07115a3a",
-        "consumer groups e1b04e41",
-        "hyperloglog 71c05a59",
-        "sort 3150c94f",
-        "dump and restore b88b82cb",
-        "scripts 4da02000",
-        "functions 50dffac5",
-        "settings 64dd3243",
-        "users 42745bf7",
-        "publish 3b0f1e97",
-    ];
-    assert_eq!(digests, released);
-}
-
-#[test]
 fn generated_stream_deletions_and_claims_replay_as_released() {
     let templates = &[STREAM_POLICIES, NUMBERED_ENTRIES, CONSUMER_GROUPS];
     let family = families::family("stream policies", 4000, templates);
     assert_eq!(families::replay_at(Level::FIVE, &family), 0x13e4_ab3e);
-}
-
-#[test]
-fn all_kinds_of_entries_of_one_group_replay_as_released() {
-    assert_eq!(mixed::replay(Level::FIVE, KvMachine::default, 13).digest(), 0xf227_0b3a, "seed 13");
-}
-
-#[test]
-fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
-    assert_eq!(mixed::replay(Level::FIVE, one_of_several, 14).digest(), 0xed17_5c7f, "seed 14");
-}
-
-#[test]
-fn messages_and_wake_ups_replay_as_released() {
-    assert_eq!(events::replay(Level::FIVE), 0x2daa_6bd9);
 }
 
 /// The stream has several chunks, and each command meets entries that are pending in one group, in both, or in neither.

@@ -1,5 +1,4 @@
-//! Checks that logs of feature level 4 replay exactly as in release 0.4.0. The generated logs are the same as in
-//! `level_three`.
+//! Checks that logs of feature level 4 replay exactly as in release 0.4.0.
 //!
 //! The hand-written logs cover what is new in level 4. A full store accepts or refuses a write depending on how much it
 //! grows the data. Keys with an absolute expiry time expire correctly across an outage. Scripts can use Valkey's names.
@@ -12,50 +11,6 @@ use crate::groups::one_of_several;
 use crate::level_three::scene::Scene;
 use crate::level_three::{events, families, mixed};
 use crate::reserve::{CONSUMER, PRODUCER, fill, full_store, is_refusal, send};
-
-#[test]
-fn each_family_of_commands_replays_as_released() {
-    let digests = families::FAMILIES
-        .map(|family| format!("{} {:08x}", family.name, families::replay_at(Level::FOUR, &family)));
-    let released = [
-        "strings d7c4f284",
-        "bits 42a7e263",
-        "keys 98efad8e",
-        "databases 2971bde7",
-        "lists 254f227f",
-        "hashes ce34263b",
-        "field expiry 112fce98",
-        "sets 768750cb",
-        "sorted sets 8338353d",
-        "geo c1599bc4",
-        "streams 6d6b1870",
-        "consumer groups 4e46f39b",
-        "hyperloglog 1f8948f3",
-        "sort f98392bb",
-        "dump and restore 826c0c89",
-        "scripts 9e625be2",
-        "functions 067d5b8f",
-        "settings b19b6e86",
-        "users efec58fa",
-        "publish 2d7a526e",
-    ];
-    assert_eq!(digests, released);
-}
-
-#[test]
-fn all_kinds_of_entries_of_one_group_replay_as_released() {
-    assert_eq!(mixed::replay(Level::FOUR, KvMachine::default, 13).digest(), 0xa740_4fb8, "seed 13");
-}
-
-#[test]
-fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
-    assert_eq!(mixed::replay(Level::FOUR, one_of_several, 14).digest(), 0xf0fb_593d, "seed 14");
-}
-
-#[test]
-fn messages_and_wake_ups_replay_as_released() {
-    assert_eq!(events::replay(Level::FOUR), 0x6d87_9661);
-}
 
 fn replay_writes_to_full_store(are_disks_full: bool) -> u32 {
     let mut scene = full_store(Level::FOUR, are_disks_full);

@@ -4,13 +4,14 @@
 //! Level 1 was frozen by commit 4eba479, level 2 by bbccc67a, level 3 by 70417d92, level 4 by version 0.4.0, and level 5
 //! by version 0.5.0.
 //!
-//! The logs contain every data command, directly and in scripts, with valid and invalid arguments. The logs in this
-//! file cover strings and keys, and the `level_…` modules cover the rest. Each test records a transcript of the
+//! The logs contain every data command, directly and in scripts, with valid and invalid arguments. `digests` has the logs
+//! that all levels share, and each `level_…` module has the logs for what is new in its level. Each test records a transcript of the
 //! results, and compares its digest with the digest that the release produces. To see where two builds differ, run the
 //! test in both with `-- --nocapture` and `OARLOCK_TRANSCRIPT=1`.
 #![cfg(feature = "scripts")]
 
 mod command_lists;
+mod digests;
 mod generator;
 mod groups;
 mod independence;
@@ -79,83 +80,4 @@ fn show(answer: &Answer) -> String {
 fn at_level(level: Level, mut machine: KvMachine) -> KvMachine {
     machine.apply_at(1, Request::raise_level(level)).unwrap();
     machine
-}
-
-#[test]
-fn entries_of_one_group_replay_as_released() {
-    assert_eq!(replay(KvMachine::default(), 1, 30_000, Generator::entry), 0x8ba5_0bf5, "seed 1");
-}
-
-#[test]
-fn entries_of_one_of_several_groups_replay_as_released() {
-    assert_eq!(replay(one_of_several(), 2, 10_000, Generator::entry), 0x2b34_bb8f, "seed 2");
-}
-
-#[test]
-fn entries_at_the_limit_of_their_answers_replay_as_released() {
-    assert_eq!(
-        replay(KvMachine::default(), 3, 150, Generator::entry_at_limit),
-        0x2943_06b5,
-        "seed 3"
-    );
-}
-
-#[test]
-fn strings_of_one_group_replay_as_released_at_level_two() {
-    let machine = at_level(Level::TWO, KvMachine::default());
-    assert_eq!(replay(machine, 4, 15_000, Generator::entry), 0xdfd4_30f5, "seed 4");
-}
-
-#[test]
-fn strings_of_one_of_several_groups_replay_as_released_at_level_two() {
-    let machine = at_level(Level::TWO, one_of_several());
-    assert_eq!(replay(machine, 5, 5000, Generator::entry), 0x3651_121b, "seed 5");
-}
-
-#[test]
-fn entries_at_the_limit_of_their_answers_replay_as_released_at_level_two() {
-    let machine = at_level(Level::TWO, KvMachine::default());
-    assert_eq!(replay(machine, 6, 12, Generator::entry_at_limit), 0x0a14_4d5b, "seed 6");
-}
-
-#[test]
-fn strings_of_one_group_replay_as_released_at_level_three() {
-    let machine = at_level(Level::THREE, KvMachine::default());
-    assert_eq!(replay(machine, 9, 4000, Generator::entry), 0xa623_c53a, "seed 9");
-}
-
-#[test]
-fn strings_of_one_of_several_groups_replay_as_released_at_level_three() {
-    let machine = at_level(Level::THREE, one_of_several());
-    assert_eq!(replay(machine, 10, 2000, Generator::entry), 0xc1d9_9389, "seed 10");
-}
-
-#[test]
-fn entries_at_the_limit_of_their_answers_replay_as_released_at_level_three() {
-    let machine = at_level(Level::THREE, KvMachine::default());
-    assert_eq!(replay(machine, 11, 6, Generator::entry_at_limit), 0x3c24_f6fb, "seed 11");
-}
-
-#[test]
-fn strings_of_one_group_replay_as_released_at_level_four() {
-    let machine = at_level(Level::FOUR, KvMachine::default());
-    assert_eq!(replay(machine, 16, 4000, Generator::entry), 0x60ec_ce13, "seed 16");
-}
-
-#[test]
-fn strings_of_one_of_several_groups_replay_as_released_at_level_four() {
-    let machine = at_level(Level::FOUR, one_of_several());
-    assert_eq!(replay(machine, 17, 2000, Generator::entry), 0x4553_a637, "seed 17");
-}
-
-#[test]
-fn strings_of_one_group_replay_as_released_at_level_five() {
-    let machine = at_level(Level::FIVE, KvMachine::default());
-    assert_eq!(replay(machine, 18, 4000, Generator::entry), 0xdd64_c5fd, "seed 18");
-}
-
-#[test]
-fn strings_of_one_of_several_groups_replay_as_released_at_level_five() {
-    let machine = at_level(Level::FIVE, one_of_several());
-    assert_eq!(replay(machine, 19, 2000, Generator::entry), 0x4c90_7535, "seed 19");
 }

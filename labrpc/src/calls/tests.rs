@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use oarlock_rpc_core::{Call, Method, Completion, Service, UnknownMethod};
+use oarlock_rpc_core::{Call, Completion, Method, Service, UnknownMethod};
 
 use super::*;
 use crate::fate::Faults;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_labrpc::{ClientEnd, Network};
 use oarlock_rpc_core::codec::{self, Wire};
-use oarlock_rpc_core::{Call, End, Method, Completion, Service, UnknownMethod};
+use oarlock_rpc_core::{Call, Completion, End, Method, Service, UnknownMethod};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use oarlock_rpc::tcp::{EndOptions, Secret, TcpEnd};
-use oarlock_rpc::{End, Completion, Service, UnknownMethod, codec};
+use oarlock_rpc::{Completion, End, Service, UnknownMethod, codec};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 

@@ -54,7 +54,7 @@ impl Raft {
     ///
     /// The call also asks the voters for their applied indexes again. If there is no recent reply
     /// from `voter`, it waits briefly for one. If the request to `voter` fails, the voter counts as
-    /// keeping up, because older releases do not support that request.
+    /// keeping up.
     #[doc(hidden)]
     pub fn keeps_up(&self, voter: PeerId) -> bool {
         let shared = self.shared();

@@ -12,8 +12,7 @@
 //! - If another voter has caught up and the leader does not do so soon, the leader transfers its
 //!   leadership. That takes about half a second at the earliest.
 //!
-//! A voter that runs an older release does not reply to lag polls. It counts as neither far behind
-//! nor ahead.
+//! A voter that does not reply to lag polls counts as neither far behind nor ahead.
 
 use std::time::Instant;
 
@@ -139,7 +138,7 @@ impl Rules {
     /// Whether `voter` keeps up with applying the log, according to a recent lag poll. Also begins a
     /// new lag poll if one is due.
     ///
-    /// A failed call counts as keeping up, because older releases do not reply to lag polls.
+    /// A failed call counts as keeping up, because one lost message is no evidence of lag.
     pub(crate) fn keeps_up(&mut self, voter: PeerId, now: Instant) -> Due<bool> {
         let awaited_until = self.poll_voters(now);
         match self.apply_lag.lag_poll.answer_of(voter, now) {

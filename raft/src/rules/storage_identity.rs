@@ -99,8 +99,8 @@
 //!
 //! # Special cases
 //!
-//! Clusters of Oarlock 0.1 have no recorded ids. Their first leader on a later version records the
-//! ids of the voters whose directories also date from 0.1 ([`StorageId::is_former`]). A newer
+//! A configuration of the oldest stored format has no recorded ids. Its next leader records the ids
+//! of the voters whose directories have that format too ([`StorageId::is_former`]). A newer
 //! directory belongs to a voter that has lost its data.
 //!
 //! Storage ids are not used if the persister provides none. Nor are they used in the labs, whose

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{MemoryMeter, Completion, Service, UnknownMethod};
+use crate::{Completion, MemoryMeter, Service, UnknownMethod};
 
 /// A set of services that one listener, or one server of the labs, offers.
 #[derive(Clone, Default)]
@@ -77,7 +77,12 @@ mod tests {
             Ok(())
         }
 
-        fn handle_owned(&self, _: &str, _: Vec<u8>, reply: Completion) -> Result<(), UnknownMethod> {
+        fn handle_owned(
+            &self,
+            _: &str,
+            _: Vec<u8>,
+            reply: Completion,
+        ) -> Result<(), UnknownMethod> {
             reply.reply(b"given".to_vec());
             Ok(())
         }

@@ -34,8 +34,8 @@ pub const TLS_REQUIRED: &str = "-TLSREQUIRED this address takes only TLS connect
 /// The flags of a client's hello.
 const KNOWS_DENIALS: u8 = 1;
 const HAS_CREDENTIALS: u8 = 2;
-const IS_GATEWAY: u8 = 4;
-const HAS_GATEWAY_DETAILS: u8 = 8;
+/// Two bits: the client is a gateway, and its details follow.
+const IS_GATEWAY: u8 = 4 | 8;
 /// The refusal codes that an initiator distinguishes.
 const OTHER_VERSION: u8 = 2;
 const OTHER_CLUSTER: u8 = 3;
@@ -74,15 +74,12 @@ pub(crate) struct Hello {
     pub(crate) listener_id: u64,
     pub(crate) lane: Lane,
     pub(crate) role: Role,
-    /// Whether the initiator can decode denial frames. Only clients send this flag.
-    pub(crate) knows_denials: bool,
-    /// Whether the initiator is a gateway: a client that sends pings and forwards the commands of Redis clients.
-    pub(crate) is_gateway: bool,
     pub(crate) credentials: Option<Credentials>,
+    /// Set if the initiator is a gateway: a client that sends pings and forwards the commands of Redis clients.
     pub(crate) gateway_details: Option<GatewayDetails>,
 }
 
-/// The additional fields in a gateway's hello. Gateways of release 0.4.0 send none.
+/// The additional fields in a gateway's hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayDetails {
     /// A random id for the gateway. A gateway opens two connections to a node, for urgent and for bulk calls, and sends
@@ -216,11 +213,9 @@ impl Hello {
         let mut body = words.map(u64::to_le_bytes).concat();
         body.extend([self.lane as u8, self.role as u8]);
         if self.role == Role::Client {
-            let knows_denials = if self.knows_denials { KNOWS_DENIALS } else { 0 };
             let has_credentials = self.credentials.as_ref().map_or(0, |_| HAS_CREDENTIALS);
-            let is_gateway = if self.is_gateway { IS_GATEWAY } else { 0 };
-            let has_details = self.gateway_details.map_or(0, |_| HAS_GATEWAY_DETAILS);
-            body.push(knows_denials | has_credentials | is_gateway | has_details);
+            let is_gateway = self.gateway_details.map_or(0, |_| IS_GATEWAY);
+            body.push(KNOWS_DENIALS | has_credentials | is_gateway);
             if let Some(credentials) = &self.credentials {
                 credentials.encode(&mut body);
             }
@@ -249,9 +244,13 @@ impl Hello {
         let damaged = Refusal::Malformed("its credentials are damaged");
         let decode = || Credentials::decode(&rest[1..]).ok_or(damaged);
         let credentials = (flags & HAS_CREDENTIALS != 0).then(decode).transpose()?;
-        let gateway_details = (flags & HAS_GATEWAY_DETAILS != 0)
-            .then(|| GatewayDetails::decode(&rest[1..], credentials.as_ref()))
-            .flatten();
+        let decode = || {
+            let too_old = || {
+                Refusal::Denied("this node serves only gateways of release 0.5.0 or later".into())
+            };
+            GatewayDetails::decode(&rest[1..], credentials.as_ref()).ok_or_else(too_old)
+        };
+        let gateway_details = (flags & IS_GATEWAY != 0).then(decode).transpose()?;
 
         let initiator = Identity { cluster_id: word(0), node_id: word(8) };
         Ok(Self {
@@ -259,8 +258,6 @@ impl Hello {
             listener_id: word(16),
             lane: *lane.ok_or(Refusal::Malformed("an unknown lane"))?,
             role,
-            knows_denials: flags & KNOWS_DENIALS != 0,
-            is_gateway: flags & IS_GATEWAY != 0,
             gateway_details,
             credentials,
         })
@@ -277,7 +274,7 @@ impl Hello {
             let foreign_peer = names_me.then_some(self.initiator.node_id);
             return Err(if is_empty {
                 Refusal::Empty
-            } else if self.is_gateway {
+            } else if self.gateway_details.is_some() {
                 Refusal::GatewayOfOtherCluster { expected, found }
             } else {
                 Refusal::Cluster { expected, found, foreign_peer }

@@ -20,7 +20,7 @@
 //! | 26 | 8 | node id of the intended listener; 0 from a client that does not care |
 //! | 34 | 1 | lane: 0 urgent, 1 bulk |
 //! | 35 | 1 | role: 0 peer, 1 client |
-//! | 36 | 1 | from a client, flags: 1 it knows frames of kind 4, 2 credentials follow, 4 it is a gateway, 8 its details follow |
+//! | 36 | 1 | from a client, flags: 1 always, 2 credentials follow, 4 and 8 it is a gateway, whose details follow |
 //! | 37 | 1 + n | credentials: length of the user's name, and the name in UTF-8 |
 //! | | 2 + n | credentials: length of the password, at most 512, and the password |
 //! | | 8 | a gateway's details: a random id, which both lanes share |

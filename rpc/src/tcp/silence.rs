@@ -23,8 +23,7 @@ pub(crate) const PINGS_PER_SILENCE: u32 = 3;
 
 /// The call id of pings and challenges. The ids of calls begin at 1.
 pub(crate) const PING_ID: u64 = 0;
-/// The method name of a ping. A listener of an earlier release does not know it, and logs that once for each
-/// connection.
+/// The method name of a ping.
 const PING_METHOD: &str = "Link.Ping";
 
 /// The frame of a ping, which echoes `challenge` unless that is empty.
@@ -32,8 +31,7 @@ pub(crate) fn ping(challenge: &[u8]) -> Vec<u8> {
     frame::request(PING_ID, PING_METHOD, challenge).expect("a ping is not too long")
 }
 
-/// The frame with which a listener reports that it is still receiving a long request. An initiator of release 0.4.0
-/// ignores it.
+/// The frame with which a listener reports that it is still receiving a long request.
 pub(crate) fn receipt() -> Vec<u8> {
     frame::reply(PING_ID, &[]).expect("a receipt is not too long")
 }
@@ -52,8 +50,8 @@ pub(crate) struct SilenceWatch {
     silence_max: Duration,
     /// When the reader last received bytes or took a frame.
     progress_at: Cell<Instant>,
-    /// Whether the initiator has sent a ping. An initiator of an earlier release sends none, so its connection may be
-    /// idle without being stalled. Calls are therefore rejected only once this is set.
+    /// Whether the initiator has sent a ping. Until then, its connection may be idle without being stalled, so no
+    /// call is rejected.
     has_pinged: Cell<bool>,
     /// The number of pings received, not counting echoes of challenges.
     regular_pings: Cell<u32>,

@@ -75,16 +75,16 @@ pub use new_cluster::permit_bootstrap;
 #[doc(hidden)]
 pub use new_cluster::{BACKUP_NODE_ID, begin_new_cluster};
 pub use node::Node;
+#[doc(hidden)]
+pub use oarlock_raft::ChangeState;
 pub use oarlock_raft::{
     Change, ChangeError, Cluster, ComparedReplica, Comparison, Configuration, Consistency, Digest,
     Digester, Entry, EntryId, EstablishError, Frozen, HealthIssue, Index, Leadership,
-    LeadershipTransferError, OpenError, Options, PeerId, PeerStatus, Peers, Raft,
-    ReadError, Replicated, ReplicatedOptions, RestoreError, RoleName, Room, Snapshot,
-    SnapshotError, StateMachine, StateView, Status, Stopped, SubmitError, TakeSnapshotError, Term,
-    Verdict, VerifyError,
+    LeadershipTransferError, OpenError, Options, PeerId, PeerStatus, Peers, Raft, ReadError,
+    Replicated, ReplicatedOptions, RestoreError, RoleName, Room, Snapshot, SnapshotError,
+    StateMachine, StateView, Status, Stopped, SubmitError, TakeSnapshotError, Term, Verdict,
+    VerifyError,
 };
-#[doc(hidden)]
-pub use oarlock_raft::ChangeState;
 pub use oarlock_rpc::codec::{self, CodecError, Wire};
 pub use oarlock_rpc::tcp::Secret;
 #[doc(hidden)]

@@ -63,9 +63,8 @@ pub(crate) struct Refusal {
 }
 
 impl MemberCheck {
-    /// Prepares the check of the nodes that `change` adds. Returns `None` if no check is needed: the cluster requires
-    /// only feature level 1, which every node supports, or the change adds no node, or Raft will reject the change
-    /// anyway.
+    /// Prepares the check of the nodes that `change` adds. Returns `None` if no check is needed: the change adds no
+    /// node, or Raft will reject it anyway.
     pub(crate) fn of(server: &KvServer, change: &Change) -> Option<Self> {
         let required = server.required_level();
         let status = server.replicated().status();
@@ -73,7 +72,7 @@ impl MemberCheck {
 
         let mut new = change.add.clone();
         new.retain(|id, _| !status.configuration.is_voter(*id));
-        let is_needed = required > Level::ONE && !new.is_empty();
+        let is_needed = !new.is_empty();
         let settings = server.client().settings();
         is_needed.then_some(Self { required, settings, new, last_index: status.last_index })
     }

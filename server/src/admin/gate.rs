@@ -8,7 +8,7 @@ use oarlock_kvserver::resp::{AdminRight, Claim, FrontEnd, NotAllowed, Visitor};
 use oarlock_kvserver::{KV_REQUEST, KV_STATUS, KvReply};
 use oarlock_raft::{ChangeError, VerifyState};
 use oarlock_rpc::tcp::{Admission, Caller};
-use oarlock_rpc::{Denial, Method, Completion, Service, UnknownMethod, codec};
+use oarlock_rpc::{Completion, Denial, Method, Service, UnknownMethod, codec};
 use oarlock_shards::node::{GROUPS_CALL, GROUPS_OVERVIEW, GroupChange, GroupsCall, GroupsReply};
 use parking_lot::Mutex;
 

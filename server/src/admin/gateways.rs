@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use oarlock_kvserver::resp::gateway::GatewayLink;
 use oarlock_kvserver::resp::{FrontEnd, NotAllowed, Visitor};
 use oarlock_kvserver::sharding::ServiceRequest;
-use oarlock_rpc::tcp::{Admission, Caller};
+use oarlock_rpc::tcp::{Admission, Caller, GatewayDetails};
 use oarlock_rpc::{Denial, Service};
 use oarlock_shards::node::ShardedNode;
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ use super::gate::{claim_of, explain};
 const TOOLS_DIVISOR: usize = 8;
 
 /// A connection's gateway id, and its service. The service is dropped when the connection closes.
-type Connection = (Option<u64>, Weak<dyn Service>);
+type Connection = (u64, Weak<dyn Service>);
 
 pub(crate) struct GatewayGate {
     cluster_id: u64,
@@ -40,6 +40,7 @@ impl GatewayGate {
     pub(crate) fn admit(
         &self,
         caller: &Caller,
+        details: GatewayDetails,
         connections_max: usize,
     ) -> Result<Admission, Denial> {
         let visitor =
@@ -52,13 +53,12 @@ impl GatewayGate {
 
         let new_link = if is_guest { GatewayLink::unconfirmed } else { GatewayLink::new };
         let link = new_link(Arc::clone(&self.front), claim_of(caller), caller.address);
-        let service = self.groups.to_gateway(link, self.cluster_id, caller.gateway_details);
+        let service = self.groups.to_gateway(link, self.cluster_id, details);
         if is_guest {
             return Ok(Admission::as_guest_to(service));
         }
 
-        // A gateway of 0.4.0 has no id, so each of its connections counts against the limit.
-        let id = caller.gateway_details.map(|it| it.id);
+        let id = details.id;
         let mut connections = self.connections.lock();
         connections.retain(|(_, service)| service.strong_count() > 0);
         let ids = || connections.iter().map(|(id, _)| *id);
@@ -73,19 +73,17 @@ impl GatewayGate {
         connections.push((id, Arc::downgrade(&service)));
         let bytes_max = ServiceRequest::call_bytes_max(self.groups.store().size_limits());
         let admission = Admission::to(service).with_calls_of(bytes_max);
-        Ok(admission.with_meter(self.front.reply_budget().meter()).with_second_connection_for(id))
+        Ok(admission
+            .with_meter(self.front.reply_budget().meter())
+            .with_second_connection_for(Some(id)))
     }
 }
 
 /// How many of the open connections count against the limit, given the gateway id of each.
-fn count_against_limit(ids: impl Iterator<Item = Option<u64>>) -> usize {
+fn count_against_limit(ids: impl Iterator<Item = u64>) -> usize {
     let mut counts = BTreeMap::new();
     ids.for_each(|id| *counts.entry(id).or_insert(0) += 1);
-    let counted = |(id, count): (Option<u64>, usize)| {
-        let has_second_connection = id.is_some() && count > 1;
-        count - usize::from(has_second_connection)
-    };
-    counts.into_iter().map(counted).sum()
+    counts.into_values().map(|count: usize| count - usize::from(count > 1)).sum()
 }
 
 #[cfg(test)]
@@ -94,10 +92,9 @@ mod tests {
 
     #[test]
     fn a_gateway_counts_once_with_one_connection_and_with_two() {
-        let count = |ids: &[Option<u64>]| count_against_limit(ids.iter().copied());
-        assert_eq!(count(&[Some(1), Some(2)]), 2);
-        assert_eq!(count(&[Some(1), Some(2), Some(1), Some(2)]), 2);
-        assert_eq!(count(&[Some(1); 3]), 2);
-        assert_eq!(count(&[None; 2]), 2, "a gateway of 0.4.0 has no id");
+        let count = |ids: &[u64]| count_against_limit(ids.iter().copied());
+        assert_eq!(count(&[1, 2]), 2);
+        assert_eq!(count(&[1, 2, 1, 2]), 2);
+        assert_eq!(count(&[1; 3]), 2);
     }
 }

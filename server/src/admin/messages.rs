@@ -169,7 +169,7 @@ pub fn ask_status(end: &TcpEnd, deadline: Instant) -> Result<Option<ClusterStatu
     ask(end, CLUSTER, &Ask, deadline)
 }
 
-/// Asks the node at `end` where the replicas are. A node of the first release does not support this call.
+/// Asks the node at `end` where the replicas are. `None` if no valid answer comes in time.
 pub fn ask_overview(end: &dyn End, deadline: Instant) -> Option<Overview> {
     let bytes = end.call(GROUPS_OVERVIEW, Vec::new()).wait_until(deadline).ok()??;
     codec::decode(&bytes).ok()

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use oarlock_kvserver::{KV_STATUS, KvServer, Level, MemberStatus, NodeStatus};
+use oarlock_kvserver::{KV_STATUS, KvServer, MemberStatus, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState, PeerId, Peers, Raft};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, Method, Service, UnknownMethod};
@@ -219,8 +219,7 @@ impl NodeService {
     /// Like [`gather`](Self::gather), for a `group` of which this node may have no replica, or a stale one. The
     /// membership is taken from the most up-to-date replica.
     fn gather_group(&self, group: GroupId, reply: Completion) {
-        // At feature level 1, every node has a replica of every group, and other nodes may not support `Node.Replica`.
-        if (group == FIRST || self.server.level() < Level::TWO)
+        if group == FIRST
             && let Some(member) = self.groups.member_of(group)
         {
             return self.gather(&member, reply);

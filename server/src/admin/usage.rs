@@ -6,7 +6,7 @@ use std::sync::Arc;
 use oarlock_kvserver::resp::{FrontEnd, Store};
 use oarlock_raft::Raft;
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Method, Completion, Service, UnknownMethod};
+use oarlock_rpc::{Completion, Method, Service, UnknownMethod};
 use serde::{Deserialize, Serialize};
 
 use super::messages::Ask;

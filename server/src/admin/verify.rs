@@ -3,7 +3,7 @@
 use oarlock_kvserver::KvMachine;
 use oarlock_raft::{PeerId, Raft, Replicated, RoundId, VerifyState};
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Method, Completion};
+use oarlock_rpc::{Completion, Method};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::ShardedNode;
 use serde::{Deserialize, Serialize};

@@ -14,7 +14,7 @@ use oarlock_kvserver::resp::FrontEnd;
 use oarlock_kvserver::{KV_REQUEST, KvCall, Op};
 use oarlock_raft::Raft;
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Method, Completion, Service, UnknownMethod};
+use oarlock_rpc::{Completion, Method, Service, UnknownMethod};
 use serde::{Deserialize, Serialize};
 
 use super::messages::Ask;

@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use oarlock_kvserver::NodeMistake;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::group_dirs;
 use oarlock_storage::Identity;
@@ -86,6 +87,12 @@ fn copy_groups(
     target: &dyn Target,
     pins: Option<&Incomplete>,
 ) -> Result<Option<NoCut>, Error> {
+    let copy_one_by_one =
+        || groups.iter().try_for_each(|&group| source.copy(Some(group), target, pins).map(drop));
+    if NodeMistake::BacksUpGroupByGroup.is_made() {
+        return copy_one_by_one().map(|()| None);
+    }
+
     let mut failed = Vec::new();
     let mut breaks = 0;
     let no_cut = loop {
@@ -100,9 +107,7 @@ fn copy_groups(
         target.discard()?;
     };
 
-    for &group in groups {
-        source.copy(Some(group), target, pins)?;
-    }
+    copy_one_by_one()?;
     Ok(Some(no_cut))
 }
 

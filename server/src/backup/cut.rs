@@ -21,7 +21,6 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use oarlock_kvserver::{Level, NodeMistake};
 use oarlock_shards::GroupId;
 
 use super::error::Error;
@@ -47,9 +46,6 @@ const BEHIND_PAUSE: Duration = Duration::from_millis(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NoCut {
-    /// The cluster is below feature level 3, so some nodes may not support the required calls.
-    #[error("the cluster is not at level 3 yet; see `oarlock status`")]
-    OlderNodes,
     /// The group has no leader, or none that answers in time.
     #[error("no leader of {0} has answered in time; see `oarlock health`")]
     NoLeader(GroupId),
@@ -107,10 +103,6 @@ impl<'a> Cut<'a> {
         pins: Option<&Incomplete>,
         failed: &mut Vec<Option<u64>>,
     ) -> Result<Result<Self, NoCut>, Error> {
-        if source.level()? < Level::THREE || NodeMistake::BacksUpGroupByGroup.is_made() {
-            return Ok(Err(NoCut::OlderNodes));
-        }
-
         // All attempts use the same backup id. A node serves only one backup at a time, so with a new id, a pin request
         // that arrives late from one attempt would block the next attempt.
         let backup = fastrand::u64(..);

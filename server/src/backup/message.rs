@@ -15,10 +15,10 @@ pub(crate) const BEGIN: Method = Method::urgent("Node.Backup");
 /// Begins the backup of one group, on a node that has several.
 pub(crate) const BEGIN_GROUP: Method = Method::urgent("Node.BackupGroup");
 
-/// Like [`BEGIN_GROUP`], for a backup that pins all groups at once. Supported from feature level 3 on.
+/// Like [`BEGIN_GROUP`], for a backup that pins all groups at once.
 pub(crate) const BEGIN_PART: Method = Method::urgent("Node.BackupPart");
 
-/// Holds or releases the commits of one group. Supported from feature level 3 on.
+/// Holds or releases the commits of one group.
 pub(crate) const COMMITS: Method = Method::urgent("Node.BackupCommits");
 
 /// A leader releases a hold automatically after this time.

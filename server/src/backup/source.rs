@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError, never};
-use oarlock_kvserver::Level;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Call, End, Method};
 use oarlock_shards::GroupId;
@@ -22,9 +21,7 @@ use super::message::{
     encode,
 };
 use super::target::Target;
-use crate::admin::messages::{
-    Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, LEVELS, NodeLevels, ask_overview,
-};
+use crate::admin::messages::{Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, ask_overview};
 use crate::admin::retry::Retry;
 
 /// How long a node may take to report its status.
@@ -165,13 +162,6 @@ impl<'a> Source<'a> {
                 drop(self.end.call(method, args));
             }
         }
-    }
-
-    /// The feature level that the node has applied. All members support it.
-    pub(super) fn level(&self) -> Result<Level, Error> {
-        // The releases without this call have level 1.
-        let levels: Option<NodeLevels> = self.ask((LEVELS, encode(&Ask)))?;
-        Ok(levels.map_or(Level::ONE, |levels| levels.report.level))
     }
 
     /// Copies into `target` every write that `group` has acknowledged so far.

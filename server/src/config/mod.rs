@@ -153,11 +153,8 @@ impl Config {
         if self.verify_every.is_some_and(|time| time < Duration::from_secs(1)) {
             return Err("verify_every is too short: give a second or more".to_owned());
         }
-        if self.hold_level.is_some_and(|hold| !(Level::ONE..=Level::HIGHEST).contains(&hold)) {
-            return Err(format!(
-                "hold_level: the levels of this version are 1 to {}",
-                Level::HIGHEST
-            ));
+        if let Some(hold) = self.hold_level {
+            hold.check_served().map_err(|why| format!("hold_level: {why}"))?;
         }
         self.parsed_first_users()?;
         for password in [&self.password, &self.rescue_password].into_iter().flatten() {
@@ -183,9 +180,6 @@ impl Config {
 
     pub(crate) fn parsed_first_users(&self) -> Result<Option<FirstUsers>, String> {
         let Some(text) = &self.first_users else { return Ok(None) };
-        if self.hold_level == Some(Level::ONE) {
-            return Err("--users-file needs level 2; leave out --hold-level 1".to_owned());
-        }
         FirstUsers::parse(text, self.password.as_deref())
             .map(Some)
             .map_err(|why| format!("--users-file: {why}"))

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oarlock_rpc::tcp::{DialError, EndOptions, Secret, TcpEnd, try_connect};
-use oarlock_rpc::{Call, End as _, Method, Completion, Service, UnknownMethod};
+use oarlock_rpc::{Call, Completion, End as _, Method, Service, UnknownMethod};
 use parking_lot::Mutex;
 
 use super::report::{Replies, Report, peer_of};

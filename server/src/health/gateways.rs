@@ -35,7 +35,7 @@ pub fn ask(end: &dyn End) -> Call {
     end.call(GATEWAYS, Vec::new())
 }
 
-/// Waits for the answer to [`ask`]. A node of an earlier release has no gateways.
+/// Waits for the answer to [`ask`].
 pub fn answer_of(call: Call) -> Vec<Gateway> {
     call.wait().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 use oarlock_kvserver::resp::{FrontEnd, Store};
-use oarlock_kvserver::{KvServer, Level, MemberRole};
+use oarlock_kvserver::{KvServer, MemberRole};
 use oarlock_raft::PeerId;
 use oarlock_rpc::Completion;
 use oarlock_shards::GroupId;
@@ -348,10 +348,9 @@ impl Monitor {
     }
 
     /// Returns the controller's overview of where the replicas should be, and of what it is waiting for. Returns `None`
-    /// if the controller does not manage replicas, which is the case with a single group or at feature level 1.
+    /// if the controller does not manage replicas, which is the case with a single group.
     fn overview(&self, view: &ClusterView) -> Option<Overview> {
-        let reconciles =
-            self.groups.first().level() >= Level::TWO && self.groups.slot_counts().len() > 1;
+        let reconciles = self.groups.slot_counts().len() > 1;
         let answering = view.reports().map(|(node, _)| PeerId(node)).collect();
         reconciles.then(|| self.groups.overview_knowing(&answering))
     }

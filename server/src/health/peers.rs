@@ -1,6 +1,6 @@
 //! Stores the other nodes' latest replies to health requests. A reply is normally one report that covers all groups of
-//! a node. For a node that sends no report, such as one with an old version, the status of each of its replicas is
-//! stored instead.
+//! a node. For a node that sends no report, such as one that has left group 1, the status of each of its replicas
+//! is stored instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -20,7 +20,7 @@ pub(crate) const FIRST: u64 = oarlock_shards::node::FIRST.0;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeReport {
-    /// `None` if the node runs a version that sends no report. In that case, only the statuses of its replicas are
+    /// `None` if the node has sent no report. In that case, only the statuses of its replicas are
     /// known.
     pub(crate) version: Option<String>,
     pub(crate) is_stopping: bool,
@@ -29,7 +29,7 @@ pub(crate) struct NodeReport {
     /// Whether a tool is waiting for permission to stop this node, or has been given it because the whole cluster is
     /// shutting down.
     pub(crate) asks_to_stop: bool,
-    /// The nodes that this node considers down. `None` if its version does not report that.
+    /// The nodes that this node considers down. `None` if it has sent no report.
     pub(crate) unheard: Option<BTreeSet<u64>>,
     /// All groups that the node knows of, each with the number of its slots.
     pub(crate) slots: BTreeMap<u64, usize>,
@@ -39,8 +39,7 @@ pub(crate) struct NodeReport {
     /// The findings that only this node can detect.
     pub(crate) findings: Vec<Finding>,
     pub(crate) advice: Vec<String>,
-    /// The address of the bucket that the node's backups go to. `None` with a directory, or if its version does not
-    /// report that.
+    /// The address of the bucket that the node's backups go to. `None` with a directory.
     pub(crate) backup_bucket: Option<String>,
     /// The setting `maxmemory`, as far as the node has applied it. 0 means no limit.
     pub(crate) maxmemory: u64,
@@ -334,7 +333,7 @@ impl ClusterView {
         for group in self.slots().into_keys() {
             match self.tenure(group) {
                 Some(tenure) => _ = tenures.insert(group, tenure),
-                // A node of an earlier version may have taken over any slot.
+                // A replica of which only the status is known may have taken over any slot.
                 None if self.statuses(group).next().is_some() => return Vec::new(),
                 None => {}
             }

@@ -71,8 +71,8 @@ pub(super) fn rpc_on_client_address(
     let front = Arc::clone(front);
     let gateways = GatewayGate::new(identity.cluster_id, Arc::clone(&front), Arc::clone(groups));
     let admit = move |caller: &Caller| {
-        if caller.is_gateway {
-            return gateways.admit(caller, limits.rpc_connections_max());
+        if let Some(details) = caller.gateway_details {
+            return gateways.admit(caller, details, limits.rpc_connections_max());
         }
         gate::admit(caller, &front, Arc::clone(&all), Arc::clone(&writes))
     };

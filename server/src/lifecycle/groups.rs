@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use oarlock_kvserver::{KvExtras, KvOptions};
+use oarlock_kvserver::KvOptions;
 use oarlock_node::{SiteOptions, StartError};
 use oarlock_raft::{Cluster, Options, PeerId};
 use oarlock_shards::node::ShardedNode;
@@ -63,6 +63,11 @@ impl Groups {
             client_addrs: list.client_addrs(own.id, &own.client_addr),
             forward: true,
             snapshot_log_bytes: Some(config.snapshot_log_bytes),
+            hold_level: config.hold_level,
+            capacity: Some(Meter::new(config, None).measure()),
+            log_hook: schedule.archive.clone().map(|queue| queue as _),
+            verify_every: config.verify_every,
+            objection_to_bootstrap: objection,
             ..KvOptions::default()
         };
         let disk = DiskOptions {
@@ -70,24 +75,10 @@ impl Groups {
             segment_bytes: config.segment_bytes,
             ..DiskOptions::new(own.id)
         };
-        let mut extras = KvExtras::default();
-        extras.hold_level = config.hold_level;
-        extras.capacity = Some(Meter::new(config, None).measure());
-        extras.log_hook = schedule.archive.clone().map(|queue| queue as _);
-        extras.verify_every = config.verify_every;
-        extras.objection_to_bootstrap = objection;
 
         let persister = Box::new(persister);
         let placement = config.placement.clone();
-        let node = ShardedNode::open_with(
-            cluster,
-            persister,
-            options,
-            &config.dir,
-            disk,
-            extras,
-            placement,
-        );
+        let node = ShardedNode::open(cluster, persister, options, &config.dir, disk, placement);
         Ok(Self(Arc::new(node.map_err(StartError::from)?)))
     }
 }

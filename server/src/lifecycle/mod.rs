@@ -152,8 +152,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     let to_peers = to_peers.with("Usage", usage as _);
     let to_peers = to_peers.with("Clients", Arc::clone(&exchange) as _);
     let to_peers = to_peers.with("Master", Arc::clone(&naming) as _);
-    let to_peers = to_peers.with("Tls", Arc::clone(&reporter) as _);
-    let to_peers = Arc::new(to_peers.with("Backups", Arc::clone(&reporter) as _));
+    let to_peers = Arc::new(to_peers);
     let (peer_server, mut discovery_handle) = if let Some(discovery) = discovery {
         let (server, discovery_handle) =
             discovery.run(&groups, &monitor, peer_listener, to_peers)?;

@@ -1,8 +1,8 @@
-//! The report that a node sends to the other nodes, and the RPC methods that request it.
+//! The report that a node sends to the other nodes, and the RPC method that requests it.
 //!
 //! A report is one JSON object, so that a later version can add fields. It contains the fields of the health module's
 //! [`NodeReport`], plus a field `sections` with all other data: the TLS address, and the state of backups and
-//! archiving. Earlier versions ignore `sections`. They request and serve that data through separate methods instead.
+//! archiving.
 
 use oarlock_rpc::Method;
 use serde::{Deserialize, Serialize};
@@ -12,14 +12,8 @@ use crate::backup::schedule::turn::ScheduleState;
 use crate::health::view::NodeReport;
 use crate::tls::address::TlsAddress;
 
-/// Asks a node for its report. A node of version 0.1.0 does not answer.
+/// Asks a node for its report.
 pub(crate) const REPORT: Method = Method::urgent("Node.Report");
-
-/// Requests only a node's [`TlsAddress`].
-pub(super) const TLS_ADDRESS: Method = Method::urgent("Tls.Address");
-
-/// Requests only a node's [`ScheduleState`]. A node without a backup schedule does not answer.
-pub(super) const SCHEDULE_STATE: Method = Method::urgent("Backups.Standing");
 
 /// The parts of a report other than the health data.
 #[derive(Debug, Serialize, Deserialize)]

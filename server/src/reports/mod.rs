@@ -7,7 +7,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `message` | the report with its sections, and the methods |
+//! | `message` | the report with its sections, and the method |
 //! | `reporter` | answers the other nodes |
 //! | `poller` | asks the other nodes, and passes their answers on |
 //! | `rounds` | lets another thread request a round, and wait for its result |

@@ -1,9 +1,7 @@
 //! Sends the requests of a round, and passes each reply to the component that uses it.
 //!
-//! Normally, one call fetches a node's whole report. Nodes that run earlier versions need more calls. If a node's last
-//! report lacked the `sections` field, its TLS address and its backup state are requested separately, as far as this
-//! node needs them. If a node gives no report at all, the Raft status of each of its groups is requested, which every
-//! version supports.
+//! One call fetches a node's whole report. From a node that gives none, the Raft status of each of its groups is
+//! requested instead.
 //!
 //! Replies about health and TLS addresses are used whenever they arrive. A reply with the state of a node's backup
 //! schedule is used only in the round that requested it, because the decision on which node makes a backup needs fresh
@@ -15,10 +13,10 @@ use std::time::Instant;
 use crossbeam_channel::{Receiver, Sender, at, select, unbounded};
 use oarlock_kvserver::KV_STATUS;
 use oarlock_raft::{PeerId, Peers as Ends};
-use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End, Method};
 
-use super::message::{self, REPORT, SCHEDULE_STATE, TLS_ADDRESS};
+use super::message::{self, REPORT};
 use super::rounds::{Round, RoundNumber};
 use crate::backup::schedule::turn::ScheduleState;
 use crate::health::peers::Peers;
@@ -30,13 +28,10 @@ pub(super) struct Consumers {
     pub(super) health: Peers,
     /// `None` if this node has no address for TLS.
     pub(super) tls: Option<Box<dyn Fn(PeerId, TlsAddress) + Send>>,
-    pub(super) has_schedule: bool,
 }
 
 pub(super) struct Poller {
     consumers: Consumers,
-    /// The nodes whose last report had sections.
-    with_sections: BTreeSet<u64>,
     round: Option<OpenRound>,
     outcome: Sender<Outcome>,
     outcomes: Receiver<Outcome>,
@@ -49,16 +44,12 @@ struct OpenRound {
     /// member's address changes, which would fail the calls in flight.
     ends: BTreeMap<u64, Ends>,
     calls_in_flight: usize,
-    /// The nodes from which this round has already requested the sections separately.
-    asked_for_sections: BTreeSet<u64>,
 }
 
 #[derive(Clone, Copy)]
 enum Question {
     Report,
     Status { group: u64 },
-    TlsAddress,
-    ScheduleState,
 }
 
 /// The result of one call.
@@ -73,7 +64,7 @@ struct Outcome {
 impl Poller {
     pub(super) fn new(consumers: Consumers) -> Self {
         let (outcome, outcomes) = unbounded();
-        Self { consumers, with_sections: BTreeSet::new(), round: None, outcome, outcomes }
+        Self { consumers, round: None, outcome, outcomes }
     }
 
     /// Sends the round's requests to the other members of each group, over the connections in `ends`. Does not block.
@@ -81,13 +72,11 @@ impl Poller {
         let nodes_of = |ends: &Ends| ends.keys().map(|id| id.node().0).collect::<BTreeSet<_>>();
         let members = ends.get(&FIRST).map_or_default(nodes_of);
         self.consumers.health.expect(&members, &ends.values().flat_map(nodes_of).collect());
-        self.with_sections.retain(|node| members.contains(node));
 
         self.round = Some(OpenRound {
             result: Round { number, schedule_states: BTreeMap::new() },
             ends: ends.clone(),
             calls_in_flight: 0,
-            asked_for_sections: BTreeSet::new(),
         });
         for (group, ends) in ends {
             for (id, end) in ends {
@@ -99,9 +88,6 @@ impl Poller {
                     self.ask(node, &*end, Question::Status { group });
                 }
             }
-        }
-        for node in &members - &self.with_sections {
-            self.ask_for_sections(node);
         }
     }
 
@@ -158,29 +144,14 @@ impl Poller {
         end.start_inquiry(question.method(), Vec::new(), on_reply);
     }
 
-    /// Asks `node` for each section that this node uses, at most once in a round.
-    fn ask_for_sections(&mut self, node: u64) {
-        let Some(open) = &mut self.round else { return };
-        let end = open.ends.get(&FIRST).and_then(|ends| ends.get(&PeerId(node))).cloned();
-        let Some(end) = end.filter(|_| open.asked_for_sections.insert(node)) else { return };
-
-        if self.consumers.tls.is_some() {
-            self.ask(node, &*end, Question::TlsAddress);
-        }
-        if self.consumers.has_schedule {
-            self.ask(node, &*end, Question::ScheduleState);
-        }
-    }
-
     fn take(&mut self, outcome: Outcome) {
         let Outcome { round, node, ended_at, .. } = outcome;
         match outcome.question {
             Question::Report => self.take_report(&outcome),
             Question::Status { group } => {
-                self.consumers.health.take_status(node, group, outcome.decode(), ended_at);
+                let status = outcome.reply.and_then(|bytes| codec::decode(&bytes).ok());
+                self.consumers.health.take_status(node, group, status, ended_at);
             }
-            Question::TlsAddress => self.take_tls_address(node, outcome.decode()),
-            Question::ScheduleState => self.take_schedule_state(round, node, outcome.decode()),
         }
         if let Some(open) = self.open_round(round) {
             open.calls_in_flight -= 1;
@@ -192,35 +163,14 @@ impl Poller {
         let report = outcome.reply.as_deref();
         self.consumers.health.take_report(node, report.and_then(message::health_of), ended_at);
 
-        if let Some(sections) = report.and_then(message::sections_of) {
-            self.with_sections.insert(node);
-            self.take_tls_address(node, Some(sections.tls));
-            let schedule_state =
-                sections.backups.map(|it| ScheduleState { archive: sections.archive, ..it });
-            self.take_schedule_state(round, node, schedule_state);
-        } else {
-            // The node may have restarted with an earlier version, which reports no sections, and may be making a
-            // backup.
-            self.with_sections.remove(&node);
-            self.ask_for_sections(node);
+        // A node that does not reply keeps its last known TLS address.
+        let Some(sections) = report.and_then(message::sections_of) else { return };
+        if let Some(tell) = &self.consumers.tls {
+            tell(PeerId(node), sections.tls);
         }
-    }
-
-    /// Passes on a node's TLS address. If the node did not reply, its last known address is kept.
-    fn take_tls_address(&self, node: u64, address: Option<TlsAddress>) {
-        if let Some((tell, address)) = self.consumers.tls.as_ref().zip(address) {
-            tell(PeerId(node), address);
-        }
-    }
-
-    fn take_schedule_state(
-        &mut self,
-        round: RoundNumber,
-        node: u64,
-        schedule_state: Option<ScheduleState>,
-    ) {
-        if let Some((open, schedule_state)) = self.open_round(round).zip(schedule_state) {
-            open.result.schedule_states.insert(node, schedule_state);
+        if let Some((open, state)) = self.open_round(round).zip(sections.backups) {
+            let state = ScheduleState { archive: sections.archive, ..state };
+            open.result.schedule_states.insert(node, state);
         }
     }
 
@@ -235,14 +185,6 @@ impl Question {
         match self {
             Self::Report => REPORT,
             Self::Status { .. } => KV_STATUS,
-            Self::TlsAddress => TLS_ADDRESS,
-            Self::ScheduleState => SCHEDULE_STATE,
         }
-    }
-}
-
-impl Outcome {
-    fn decode<A: Wire>(&self) -> Option<A> {
-        codec::decode(self.reply.as_deref()?).ok()
     }
 }

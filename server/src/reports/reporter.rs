@@ -1,10 +1,10 @@
-//! Handles the other nodes' requests for this node's report, or for one of its sections.
+//! Handles the other nodes' requests for this node's report.
 
 use std::sync::Arc;
 
-use oarlock_rpc::{Completion, Service, UnknownMethod, codec};
+use oarlock_rpc::{Completion, Service, UnknownMethod};
 
-use super::message::{self, REPORT, SCHEDULE_STATE, Sections, TLS_ADDRESS};
+use super::message::{self, REPORT, Sections};
 use crate::backup::schedule::Schedule;
 use crate::health::monitor::Monitor;
 use crate::tls::address::TlsAddress;
@@ -21,7 +21,7 @@ impl Reporter {
     ///
     /// The result must not be cached for a later request. Once this node has announced that it is starting a backup,
     /// every node that asks afterwards must see the announcement. Otherwise two nodes could both start one.
-    pub(super) fn sections(&self) -> Sections {
+    fn sections(&self) -> Sections {
         let backups = self.schedule.every.map(|_| self.schedule.schedule_state());
         Sections { tls: self.tls_address.clone(), backups, archive: self.schedule.archive_report() }
     }
@@ -29,18 +29,11 @@ impl Reporter {
 
 impl Service for Reporter {
     fn handle(&self, method: &str, _: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
-        let sections = self.sections();
-        if method == REPORT.name {
-            reply.reply(message::encode(&self.monitor.own_report(), &sections));
-        } else if method == TLS_ADDRESS.name {
-            reply.complete(codec::encode(&sections.tls).ok());
-        } else if method == SCHEDULE_STATE.name {
-            reply.complete(
-                sections.backups.and_then(|schedule_state| codec::encode(&schedule_state).ok()),
-            );
-        } else {
+        if method != REPORT.name {
             return Err(UnknownMethod(method.to_owned()));
         }
+        let sections = self.sections();
+        reply.reply(message::encode(&self.monitor.own_report(), &sections));
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Rounds among nodes of this version and of earlier ones.
+//! Rounds between two nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::never;
 use oarlock_kvserver::{KV_STATUS, NodeRole, NodeStatus};
 use oarlock_raft::PeerId;
-use oarlock_rpc::tcp::{EndOptions, Identity, TcpEnd};
 use oarlock_rpc::{Completion, End, Method, codec};
 use parking_lot::Mutex;
 
@@ -19,27 +18,23 @@ use crate::backup::schedule::turn::{Activity, ScheduleState};
 use crate::health::peers::Peers;
 use crate::health::view::{Contact, FIRST, NodeReport};
 use crate::tls::address::TlsAddress;
-use crate::{BackupConfig, Config, FixedMembers, Server};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The replies of a node without sections, which has the address `:7` and is making a backup.
-const PLAIN_REPORT: &[u8] = br#"{"version":"0.2.0","slots":{"1":16384},"maxmemory":5}"#;
-const ADDRESS_BYTES: &[u8] = b"\x01\x01\x02\0\0\0\0\0\0\0:7";
-const WORKING_BYTES: &[u8] = &[1, 0, 0, 1, 0, 0, 0];
+/// The health data of the other node's report.
+const PLAIN_REPORT: &[u8] = br#"{"version":"0.5.0","slots":{"1":16384},"maxmemory":5}"#;
 
 #[derive(Clone, Copy, Default)]
-enum Version {
+enum Behaviour {
     #[default]
-    WithSections,
-    WithoutSections,
+    WithReport,
     WithoutReport,
 }
 
-/// Another node, which has the address `:7` and is making a backup, if its version can.
+/// Another node, which has the address `:7` and is making a backup.
 #[derive(Default)]
 struct OtherNode {
-    version: Mutex<Version>,
+    behaviour: Mutex<Behaviour>,
     methods: Mutex<Vec<&'static str>>,
     /// While this is `Some`, the node leaves its calls here without an answer.
     held: Mutex<Option<Vec<(Method, Completion)>>>,
@@ -47,11 +42,10 @@ struct OtherNode {
 
 impl OtherNode {
     fn reply_to(&self, method: Method) -> Option<Vec<u8>> {
-        match (*self.version.lock(), method.name) {
+        match (*self.behaviour.lock(), method.name) {
             (_, name) if name == KV_STATUS.name => codec::encode(&status()).ok(),
-            (Version::WithoutReport, _) => None,
-            (Version::WithoutSections, "Node.Report") => Some(PLAIN_REPORT.to_vec()),
-            (Version::WithSections, "Node.Report") => {
+            (Behaviour::WithoutReport, _) => None,
+            (Behaviour::WithReport, "Node.Report") => {
                 let backups =
                     Some(ScheduleState { activity: Activity::Working, ..ScheduleState::default() });
                 let sections = Sections {
@@ -61,9 +55,7 @@ impl OtherNode {
                 };
                 Some(message::encode(&message::health_of(PLAIN_REPORT)?, &sections))
             }
-            (_, "Tls.Address") => Some(ADDRESS_BYTES.to_vec()),
-            (_, "Backups.Standing") => Some(WORKING_BYTES.to_vec()),
-            (_, name) => panic!("no version knows {name}"),
+            (_, name) => panic!("no node knows {name}"),
         }
     }
 }
@@ -109,15 +101,15 @@ struct Pair {
 }
 
 impl Pair {
-    fn new(version: Version, uses_sections: bool) -> Self {
+    fn new(behaviour: Behaviour) -> Self {
         let health = Peers::default();
         let address = Arc::<Mutex<_>>::default();
         let told = Arc::clone(&address);
         let tell = move |_: PeerId, TlsAddress(address)| *told.lock() = address;
-        let tls = uses_sections.then(|| Box::new(tell) as _);
-        let poller =
-            Poller::new(Consumers { health: health.clone(), tls, has_schedule: uses_sections });
-        let other = Arc::new(OtherNode { version: Mutex::new(version), ..OtherNode::default() });
+        let tls = Some(Box::new(tell) as _);
+        let poller = Poller::new(Consumers { health: health.clone(), tls });
+        let other =
+            Arc::new(OtherNode { behaviour: Mutex::new(behaviour), ..OtherNode::default() });
         Self { poller, rounds: Rounds::default(), health, address, other }
     }
 
@@ -160,37 +152,15 @@ impl Pair {
 
 #[virtual_time::test]
 fn one_call_brings_all_sections() {
-    let mut pair = Pair::new(Version::WithSections, true);
+    let mut pair = Pair::new(Behaviour::WithReport);
     pair.assert_round_tells_all();
     pair.assert_round_tells_all();
     assert_eq!(pair.methods(), ["Node.Report"]);
 }
 
 #[virtual_time::test]
-fn a_node_without_sections_is_asked_for_each_until_it_is_upgraded() {
-    let mut pair = Pair::new(Version::WithoutSections, true);
-    pair.assert_round_tells_all();
-    pair.assert_round_tells_all();
-    assert_eq!(pair.methods(), ["Node.Report", "Tls.Address", "Backups.Standing"]);
-
-    *pair.other.version.lock() = Version::WithSections;
-    pair.assert_round_tells_all();
-    pair.assert_round_tells_all();
-    assert_eq!(pair.methods(), ["Node.Report"]);
-}
-
-#[virtual_time::test]
-fn a_node_that_is_downgraded_is_heard_in_the_same_round() {
-    let mut pair = Pair::new(Version::WithSections, true);
-    pair.assert_round_tells_all();
-    *pair.other.version.lock() = Version::WithoutSections;
-    pair.assert_round_tells_all();
-    assert_eq!(pair.methods(), ["Node.Report", "Tls.Address", "Backups.Standing"]);
-}
-
-#[virtual_time::test]
-fn a_node_without_a_report_is_asked_for_its_status_and_for_no_unused_section() {
-    let mut pair = Pair::new(Version::WithoutReport, false);
+fn a_node_without_a_report_is_asked_for_its_status() {
+    let mut pair = Pair::new(Behaviour::WithoutReport);
     assert!(pair.round().schedule_states.is_empty());
     assert_eq!(pair.methods(), ["Node.Report", KV_STATUS.name]);
     assert_eq!(pair.report().members[&FIRST].status, status());
@@ -198,22 +168,20 @@ fn a_node_without_a_report_is_asked_for_its_status_and_for_no_unused_section() {
 
 #[virtual_time::test]
 fn a_late_answer_counts_for_all_but_the_schedule() {
-    for version in [Version::WithSections, Version::WithoutSections] {
-        let mut pair = Pair::new(version, true);
-        *pair.other.held.lock() = Some(Vec::new());
-        pair.begin_round();
-        pair.poller.finish_round(Instant::now(), &never()).unwrap();
-        let late = pair.other.held.lock().replace(Vec::new()).unwrap();
+    let mut pair = Pair::new(Behaviour::WithReport);
+    *pair.other.held.lock() = Some(Vec::new());
+    pair.begin_round();
+    pair.poller.finish_round(Instant::now(), &never()).unwrap();
+    let late = pair.other.held.lock().replace(Vec::new()).unwrap();
 
-        pair.begin_round();
-        for (method, done) in late {
-            done.complete(pair.other.reply_to(method));
-        }
-        let round = pair.poller.finish_round(Instant::now(), &never()).unwrap();
-        assert!(round.schedule_states.is_empty(), "{round:?}");
-        assert_eq!(pair.address.lock().as_deref(), Some(":7"));
-        assert_eq!(pair.report().maxmemory, 5);
+    pair.begin_round();
+    for (method, done) in late {
+        done.complete(pair.other.reply_to(method));
     }
+    let round = pair.poller.finish_round(Instant::now(), &never()).unwrap();
+    assert!(round.schedule_states.is_empty(), "{round:?}");
+    assert_eq!(pair.address.lock().as_deref(), Some(":7"));
+    assert_eq!(pair.report().maxmemory, 5);
 }
 
 #[virtual_time::test]
@@ -244,28 +212,4 @@ fn no_thread_waits_for_a_round_of_a_node_that_has_stopped() {
         rounds.close();
         assert!(waiter.join().unwrap().is_none() && Instant::now() < deadline);
     });
-}
-
-#[virtual_time::test]
-fn a_node_answers_the_methods_of_a_version_without_sections() {
-    let dir = tempfile::tempdir().unwrap();
-    let members = FixedMembers::new(1, "127.0.0.1:0", "127.0.0.1:0");
-    let mut config = Config::new(dir.path().join("node"), members);
-    config.backups = Some(BackupConfig::new(dir.path().join("backups")));
-    let server = Server::start(config).unwrap();
-
-    let serving = server.serving().unwrap();
-    let identity = |node_id| Identity { cluster_id: serving.cluster_id, node_id };
-    let mut options = EndOptions::peer(serving.peer_addrs[0].to_string(), identity(2), 1);
-    options.call_timeout = WAIT_TIMEOUT;
-    let end = TcpEnd::connect(options).unwrap();
-    let call = |name| end.inquire(Method::urgent(name), Vec::new()).wait().expect(name);
-
-    let report = call("Node.Report");
-    let health: NodeReport = serde_json::from_slice(&report).unwrap();
-    assert_eq!(health.members[&FIRST].status.id, PeerId(1));
-    assert!(message::sections_of(&report).unwrap().backups.is_some());
-    assert_eq!(call("Tls.Address"), [1, 0]);
-    codec::decode::<ScheduleState>(&call("Backups.Standing")).unwrap();
-    server.shutdown().unwrap();
 }

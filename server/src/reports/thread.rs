@@ -36,7 +36,6 @@ pub(crate) fn start(
     let poller = Poller::new(Consumers {
         health: monitor.peers(),
         tls: reporter.tls_address.0.is_some().then(|| Box::new(tell_front) as _),
-        has_schedule: reporter.schedule.every.is_some(),
     });
 
     let (stop, stopped) = bounded(0);

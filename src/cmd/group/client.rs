@@ -50,7 +50,7 @@ impl<'a> GroupsClient<'a> {
         Ok(self.complete(report))
     }
 
-    /// How clients use the cluster. `None` if the node does not say, as one of release 0.4.0 cannot.
+    /// How clients use the cluster. `None` if the node does not say in time.
     pub(super) fn usage(&self) -> Option<Usage> {
         ask(&self.end, CLUSTER_USAGE, &Ask, Instant::now() + CALL_TIMEOUT).ok().flatten()
     }

@@ -124,11 +124,6 @@ fn make(
     change: GroupChange,
     warns: bool,
 ) -> anyhow::Result<State> {
-    let is_new = matches!(change, GroupChange::Replicas(_) | GroupChange::Cancel);
-    ensure!(
-        !is_new || latest.overview.is_some(),
-        "the node runs version 0.1.0, which cannot do that; upgrade all nodes first"
-    );
     if let GroupChange::Cancel = change {
         let begun = client.begin(&latest, change)?;
         return client.wait_for(Goal::SlotsAtRest, Some(begun));

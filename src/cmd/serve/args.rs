@@ -128,8 +128,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE", requires = "secret_file")]
     other_secret_file: Option<PathBuf>,
     /// Do not raise the cluster's feature level above this one, so that you can still downgrade its
-    /// nodes. Version 0.1.0 has level 1, 0.2.0 has level 2, and so on up to level 5 in 0.5.0.
-    /// The level rises once no node has this flag.
+    /// nodes. Version 0.5.0 has level 5. The level rises once no node has this flag.
     #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
     hold_level: Option<u32>,
     /// How often the replicas of each group compare their data and check their files in the

@@ -56,7 +56,7 @@ impl ClusterFile {
                 file.nodes,
                 file.nodes
             );
-            // The field is false if the first start was interrupted, and is missing in a file of the first release.
+            // The field is false if the first start was interrupted, and may be missing in a stored file.
             let founded = file.founded || file.ids().iter().any(|&id| has_seen_election(dir, id));
             return Ok(Self { founded, ..file });
         }

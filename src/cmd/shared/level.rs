@@ -2,13 +2,12 @@
 
 use oarlock_kvserver::Level;
 
-/// Parses a feature level that this build knows.
+/// Parses a feature level at which this build serves.
 ///
 /// Other numbers are refused, because a mistyped `--hold-level` would let the cluster raise its level irreversibly.
 pub(crate) fn parse(text: &str) -> Result<u32, String> {
-    let known = Level::ONE.number()..=Level::HIGHEST.number();
-    let level = text.parse().ok().filter(|level| known.contains(level));
-    level.ok_or_else(|| format!("this version supports feature levels 1 to {}", Level::HIGHEST))
+    let number = text.parse().map_err(|_| format!("give a number, such as {}", Level::HIGHEST))?;
+    Level::new(number).check_served().map(|()| number)
 }
 
 #[cfg(test)]
@@ -16,10 +15,10 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn only_a_known_level_can_be_held() {
-        assert_eq!(parse("1"), Ok(1));
-        for wrong in ["0", "11", "one"] {
-            assert!(parse(wrong).unwrap_err().contains("levels 1 to"), "{wrong}");
+    fn only_a_served_level_can_be_held() {
+        assert_eq!(parse("5"), Ok(5));
+        for (wrong, advice) in [("4", "remove this"), ("11", "levels up to"), ("one", "a number")] {
+            assert!(parse(wrong).unwrap_err().contains(advice), "{wrong}");
         }
     }
 }

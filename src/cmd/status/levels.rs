@@ -1,78 +1,33 @@
 //! The versions and feature levels in `oarlock status`, and notes on what prevents the level from rising.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use oarlock_cli::access::Connector;
 use oarlock_kvserver::{Level, LevelReport};
 use oarlock_raft::PeerId;
-use oarlock_rpc::tcp::{Identity, TcpEnd};
+use oarlock_rpc::tcp::TcpEnd;
 use oarlock_rpc::{Call, End as _, codec};
-use oarlock_server::admin::messages::{
-    CLUSTER_LEVELS, ClusterLevels, ClusterStatus, MemberReport, NodeLevels,
-};
+use oarlock_server::admin::messages::{CLUSTER_LEVELS, ClusterLevels, ClusterStatus, NodeLevels};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::FIRST;
 use serde_json::{Value, json};
-
-/// How long to wait for a member's reply. The member itself waits up to two seconds for its peers, so this must be
-/// longer.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks the node at `end` for the levels of all nodes, without waiting.
 pub(super) fn ask(end: &TcpEnd) -> Call {
     end.call(CLUSTER_LEVELS, Vec::new())
 }
 
-fn answer_of(call: Call) -> Option<ClusterLevels> {
-    codec::decode(&call.wait()?).ok()
-}
-
 /// Each member's version and levels, or `None` for a member of which they are not known.
 pub(super) struct Levels(BTreeMap<u64, Option<NodeLevels>>);
 
 impl Levels {
-    /// Collects the versions and feature levels of all members. `asked` is the pending request that `ask` has sent to
-    /// one node. A node that runs release 0.1.0 does not support that request, and in that case it is sent to the other
-    /// members at their client addresses.
-    pub(super) fn collect(cluster: &ClusterStatus, asked: Call, connector: &Connector) -> Self {
-        if let Some(told) = answer_of(asked) {
-            return Self::new(cluster, told);
-        }
-
-        let connect = |member: &MemberReport| {
-            let identity = Identity { cluster_id: cluster.cluster_id, node_id: member.id };
-            let mut options = connector.end_options(client_addr(member)?).insist_on(identity);
-            options.call_timeout = MEMBER_TIMEOUT;
-            Some((member.id, TcpEnd::connect(options).ok()?))
-        };
-        let others = cluster.members.iter().filter(|member| member.id != cluster.asked);
-        let ends: BTreeMap<u64, TcpEnd> = others.filter_map(connect).collect();
-        let calls: Vec<Call> = ends.values().map(ask).collect();
-        if let Some(told) = calls.into_iter().find_map(answer_of) {
-            return Self::new(cluster, told);
-        }
-
-        // No node reported any levels. A node that received the request must therefore run release 0.1.0. Nothing is
-        // known about the nodes that could not be reached, so remove them from the result.
-        let mut levels = Self::new(cluster, ClusterLevels::default());
-        levels.0.retain(|id, node| {
-            node.is_none() || *id == cluster.asked || ends.get(id).is_some_and(TcpEnd::is_connected)
-        });
-        levels
+    /// Waits for the reply to the request that [`ask`] has sent.
+    pub(super) fn collect(cluster: &ClusterStatus, asked: Call) -> Self {
+        let told = asked.wait().and_then(|bytes| codec::decode(&bytes).ok());
+        Self::new(cluster, told.unwrap_or_default())
     }
 
-    /// A member that reported its status but not its levels is assumed to run release 0.1.0.
     pub(super) fn new(cluster: &ClusterStatus, ClusterLevels(mut told): ClusterLevels) -> Self {
-        let first_release_levels = || NodeLevels {
-            report: LevelReport::of_first_release(),
-            groups: BTreeMap::from([(FIRST, Level::ONE)]),
-        };
-        let levels_of = |member: &MemberReport| {
-            let old = || member.status.is_some().then(first_release_levels);
-            (member.id, told.remove(&member.id).or_else(old))
-        };
-        Self(cluster.members.iter().map(levels_of).collect())
+        Self(cluster.members.iter().map(|member| (member.id, told.remove(&member.id))).collect())
     }
 
     /// The table cells with the version and the feature level of node `id`. If the node's groups are at different
@@ -159,25 +114,13 @@ impl Levels {
     }
 }
 
-/// The client address of a member that has answered.
-///
-/// The address that the member reports for itself is preferred. A member that listens on all interfaces reports only a
-/// port, and then the address that the queried node has for it is used.
-fn client_addr(member: &MemberReport) -> Option<&str> {
-    let own = member.status.as_ref()?.members.iter().find(|own| own.id.0 == member.id);
-    let own = own.and_then(|own| own.client_addr.as_deref()).filter(|addr| !addr.starts_with(':'));
-    own.or(member.client_addr.as_deref())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// A node of this build, with the levels of its groups.
     fn node(hold: Option<Level>, levels: &[u32]) -> NodeLevels {
-        let mut report = LevelReport::of_first_release();
-        report.highest = Level::HIGHEST;
-        report.hold = hold;
+        let report = LevelReport::new(hold, Level::new(levels[0]));
         let groups = (1..).map(GroupId).zip(levels.iter().copied().map(Level::new)).collect();
         NodeLevels { report, groups }
     }
@@ -188,10 +131,12 @@ mod tests {
 
     #[test]
     fn the_note_names_each_node_that_holds_back_the_level_and_the_fix() {
-        let old = NodeLevels { report: LevelReport::of_first_release(), ..node(None, &[1]) };
+        let mut old = node(None, &[1]);
+        old.report.version = "old".to_owned();
+        old.report.highest = Level::ONE;
         let held = node(Some(Level::ONE), &[1]);
         let expected = "The cluster is at level 1, and rises to 5 when all nodes agree: \
-             node 2 runs version 0.1.0 (upgrade it to 0.5.0); \
+             node 2 runs version old (upgrade it to 0.5.0); \
              node 3 holds level 1 (start it without `--hold-level`); \
              node 4 does not answer (start it, or if it is gone for good, type \
              `oarlock member remove 4`).";

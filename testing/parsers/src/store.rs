@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use oarlock_keyspace::Protocol;
 use oarlock_kvserver::command::{Error, Value};
-use oarlock_kvserver::resp::{Done, Store};
-use oarlock_kvserver::sharding::Maintenance;
+use oarlock_kvserver::resp::{BatchRequest, Done, Store};
+use oarlock_kvserver::sharding::{BatchDone, BatchResult, Maintenance};
 use oarlock_kvserver::{
     Answers, ApplyResult, Batch, ClientId, ExecuteError, KvMachine, Level, NodeClock, NodeRole,
     NodeStatus, Now, Op, Request, Settings, Stamp,
@@ -133,7 +133,9 @@ impl Store for SingleReplicaStore {
         done(result.map_err(|_| ExecuteError::TooLarge));
     }
 
-    fn execute_shared(&self, mut ops: Vec<Op>, batch: Batch, done: Done) {
+    fn execute_batch(&self, request: BatchRequest, done: BatchDone) {
+        let BatchRequest { mut ops, batch, .. } = request;
+        let done: Done = Box::new(|result| done(BatchResult::Whole(result)));
         if batch.takes_turn && self.slow_commands == SlowCommands::Refused {
             return done(Err(ExecuteError::Busy));
         }

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use oarlock_kvserver::resp::{ParseLimits, Parser, Arguments};
+use oarlock_kvserver::resp::{Arguments, ParseLimits, Parser};
 
 /// Dialogue lines that are longer than this are left out of the seeds. Such lines fill large collections, which would
 /// make a seed slow to run.

@@ -79,11 +79,6 @@ fn a_node_whose_disk_was_missing_is_replaced_in_all_groups_and_its_files_are_kep
     let unmounted = machines.dir().join("unmounted");
     machines.kill(2);
     fs::rename(machines.dir_of(2), &unmounted).unwrap();
-    start(&mut machines, 2, &["--hold-level", "1"]);
-    machines
-        .log(2)
-        .wait_for("the cluster is at feature level 5, but this node offers only level 1");
-    machines.kill(2);
     start(&mut machines, 2, &[]);
     assert_eq!(settled(&machines)[2], 4);
 

@@ -214,33 +214,3 @@ fn a_removed_node_does_not_stay_for_a_group_that_has_left() {
     run_at(&nodes, 1, &format!("member remove {holder}"));
     wait_for("the removed node exits", || nodes.ended(holder));
 }
-
-#[virtual_time::test]
-fn a_removed_node_does_not_stay_for_a_leader_that_its_lost_replica_no_longer_hears() {
-    // At feature level 1, a replica whose directory was lost is not recreated. The empty replica
-    // cannot campaign, so it keeps regarding the last leader that it heard from as its leader.
-    let args = ["--hold-level", "1"].map(str::to_owned).to_vec();
-    let mut nodes =
-        Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
-    run_at(&nodes, nodes.leader(), "group add");
-    nodes.kill(3);
-    fs::remove_dir_all(nodes.dir_of(3).join("group-2")).unwrap();
-    nodes.start_node(3);
-    wait_for("the news of the loss", || {
-        let log = fs::read_to_string(nodes.log_of(3)).unwrap();
-        log.contains("group 2] node 3 has lost").then_some(())
-    });
-
-    // Stop node 3, and fill the leader's window of unacknowledged entries for it. The entry that
-    // removes node 3 is then not sent, and so is not among the messages that node 3 reads when it
-    // resumes.
-    nodes.signal(3, Signal::STOP);
-    let mut redis = nodes.redis(1);
-    wait_until_served(&mut redis);
-    (0..10).for_each(|_| redis.set("a", vec![7_u8; 1 << 20]).unwrap());
-    run_at(&nodes, 1, "member remove 3");
-    run_at(&nodes, 1, "group remove 2");
-    wait_for_holders(&nodes, 2, 2, &[]);
-    nodes.signal(3, Signal::CONT);
-    wait_for("the removed node exits", || nodes.ended(3));
-}

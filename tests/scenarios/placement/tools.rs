@@ -49,14 +49,12 @@ fn the_tools_cover_all_groups_wherever_they_are_placed() {
 
 #[virtual_time::test]
 fn a_backup_begins_again_if_slots_move_meanwhile() {
-    // At feature level 2, a backup copies the groups one after the other. So a dead node halts the
-    // backup midway.
-    let start = Start { args: ["--hold-level", "2"].map(str::to_owned).into(), ..Start::default() };
-    let mut nodes = filled(Nodes::start_in(tempfile::tempdir().unwrap(), start));
+    let mut nodes = filled(Nodes::start());
     for command in ["group replicas 1", "group add", "group add"] {
         run_at(&nodes, 1, command);
     }
     let [second, last] = [2, 4].map(|group| holders(&nodes, 3, group)[0]);
+    // The backup waits for the group of the dead node.
     nodes.kill(last);
     let error = wait_for("an error", || {
         let loaded = query::<String>(&mut nodes.redis(second), "SCRIPT LOAD return(1)");
@@ -68,17 +66,12 @@ fn a_backup_begins_again_if_slots_move_meanwhile() {
     let mut command = oarlock(["backup", &dir(&nodes, backup), "--addr"]);
     command.arg(nodes.client_addr(second));
     let mut copying = Process::start(&mut command, nodes.path().join("backup.log")).unwrap();
-    let copied = nodes.dir_of(backup).with_extension("incomplete").join("data/group-3");
-    wait_for("a copy of group 3", || copied.exists().then_some(()));
+    copying.log().wait_for("group 4");
     let before_move = info_number(&mut nodes.redis(nodes.leader()), "raft_last_index").unwrap();
     run_at(&nodes, second, "group move 0-999 3");
     nodes.start_node(last);
     assert!(copying.wait().success());
-    let said = copying.log().text();
-    assert!(said.contains("a moment of its own") && said.contains("not at level 3"), "{said}");
-
-    // Group 1 was first copied before the slots moved. Entries from after the move prove that the
-    // backup has copied that group again.
+    copying.log().wait_for("beginning again, because slots have moved");
     assert!(Salvage::read(&nodes.dir_of(backup)).unwrap().last().index > before_move);
 
     run_ok(&["log", "new-cluster", &dir(&nodes, backup), &nodes.member(backup)]);

@@ -9,7 +9,7 @@ use oarlock::rpc::tcp::{
     Admission, Caller, Credentials, EndOptions, Identity, Listener, ServerOptions, TcpEnd,
     TcpServer,
 };
-use oarlock::rpc::{Denial, End, Method, Completion, Service, UnknownMethod};
+use oarlock::rpc::{Completion, Denial, End, Method, Service, UnknownMethod};
 
 use super::secured::Node;
 use crate::support::certificates::Authority;

@@ -16,7 +16,13 @@ use oarlock_storage::MemoryPersister;
 use crate::support::processes::{PATIENCE, wait_for};
 
 fn open(peers: Peers, options: KvOptions) -> KvServer {
-    KvServer::open(PeerId(1), peers, Box::new(MemoryPersister::new()), options).unwrap()
+    KvServer::open(
+        PeerId(1),
+        oarlock::Cluster::of(PeerId(1), peers),
+        Box::new(MemoryPersister::new()),
+        options,
+    )
+    .unwrap()
 }
 
 fn why_stopped(server: &KvServer) -> String {

@@ -389,42 +389,34 @@ fn a_transaction_that_the_cluster_refuses_is_not_taken_for_another_client() {
 
 #[test]
 #[ignore = "needs Redis 8.2 or later, as redis-server or in the variable REDIS_8"]
-fn stream_deletions_of_redis_8_are_followed_at_and_below_level_five() {
-    for level in ["4", "5"] {
-        let args = ["--hold-level", level].map(str::to_owned).to_vec();
-        let nodes =
-            Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
-        let (source, mut theirs) = Redis::load_version_8(nodes.path(), "source.rdb");
-        let mut ours = nodes.redis(1);
-        wait_for("the level", || {
-            let info: String = query(&mut ours, "INFO raft");
-            info.contains(&format!("raft_level:{level}\r")).then_some(())
-        });
-        query::<()>(&mut theirs, "XGROUP CREATE s g 0 MKSTREAM");
-        (1..=8).for_each(|id| query::<()>(&mut theirs, &format!("XADD s {id} f v")));
-        query::<()>(&mut theirs, "XREADGROUP GROUP g ann COUNT 6 STREAMS s >");
+fn stream_deletions_of_redis_8_are_followed() {
+    let nodes = Nodes::start();
+    let (source, mut theirs) = Redis::load_version_8(nodes.path(), "source.rdb");
+    let mut ours = nodes.redis(1);
+    query::<()>(&mut theirs, "XGROUP CREATE s g 0 MKSTREAM");
+    (1..=8).for_each(|id| query::<()>(&mut theirs, &format!("XADD s {id} f v")));
+    query::<()>(&mut theirs, "XREADGROUP GROUP g ann COUNT 6 STREAMS s >");
 
-        let mut import = follow(&nodes, 1, source.port, "import.log");
-        for command in [
-            "XTRIM s MAXLEN 7 DELREF",
-            "XADD s ACKED MAXLEN 2 9 f v",
-            "XACKDEL s g IDS 2 2 8",
-            "XDELEX s DELREF IDS 1 3",
-        ] {
-            query::<()>(&mut theirs, command);
-        }
-        import.signal(Signal::INT);
-        assert_ends(&mut import, 0, "the same as in the source");
-        assert!(!import.log().text().contains("another client"));
-        assert_eq!(contents(&mut ours), contents(&mut theirs));
-        assert_eq!(
-            query::<redis::Value>(&mut ours, "XPENDING s g"),
-            query(&mut theirs, "XPENDING s g")
-        );
-
-        let stats: String = query(&mut ours, "INFO commandstats");
-        assert_eq!(stats.contains("cmdstat_xackdel:"), level == "5", "{stats}");
+    let mut import = follow(&nodes, 1, source.port, "import.log");
+    for command in [
+        "XTRIM s MAXLEN 7 DELREF",
+        "XADD s ACKED MAXLEN 2 9 f v",
+        "XACKDEL s g IDS 2 2 8",
+        "XDELEX s DELREF IDS 1 3",
+    ] {
+        query::<()>(&mut theirs, command);
     }
+    import.signal(Signal::INT);
+    assert_ends(&mut import, 0, "the same as in the source");
+    assert!(!import.log().text().contains("another client"));
+    assert_eq!(contents(&mut ours), contents(&mut theirs));
+    assert_eq!(
+        query::<redis::Value>(&mut ours, "XPENDING s g"),
+        query(&mut theirs, "XPENDING s g")
+    );
+
+    let stats: String = query(&mut ours, "INFO commandstats");
+    assert!(stats.contains("cmdstat_xackdel:"), "{stats}");
 }
 
 /// Forwards bytes until the connection ends. To simulate a hung connection, the first connection

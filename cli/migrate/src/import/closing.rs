@@ -11,11 +11,9 @@ use std::io::Read as _;
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
 use oarlock_cli::access::Connector;
-use oarlock_keyspace::Level;
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_server::admin::messages::{self, Ask, ClusterStatus, LEVELS, MemberReport, NodeLevels};
+use oarlock_server::admin::messages::{self, ClusterStatus, MemberReport};
 use oarlock_server::admin::writes::{CLOSE_CONNECTIONS, ConnectionNames};
 
 use super::abandoned::Node;
@@ -53,24 +51,6 @@ pub(super) fn have_ended(
     }
 }
 
-/// Whether the node at `addr` assigns client ids that no other node uses, so that a client id identifies the node. All
-/// releases that support feature level 3 do that.
-pub(super) fn has_own_client_ids(connector: &Connector, addr: &str) -> anyhow::Result<bool> {
-    let end = TcpEnd::connect(connector.end_options(addr))?;
-    let deadline = Instant::now() + STATUS_TIMEOUT;
-    let ask_levels = || messages::ask::<NodeLevels>(&end, LEVELS, &Ask, deadline);
-
-    let mut levels = ask_levels()?;
-    if levels.is_none() {
-        // No reply may mean that the node runs version 0.1, which lacks this call. To rule out a network failure, check
-        // that the connection works, and ask again. On version 0.1 the call then fails at once instead of timing out.
-        let is_connected = messages::ask_status(&end, deadline)?.is_some();
-        levels = ask_levels()?;
-        ensure!(is_connected && Instant::now() < deadline, "the node did not report its version");
-    }
-    Ok(levels.is_some_and(|it| it.report.highest >= Level::THREE))
-}
-
 /// Tells the node to close the connections, and returns whether it has none of them left.
 fn confirms(connector: &Connector, addr: &str, node: &Node, names: &[String]) -> bool {
     let Ok(end) = TcpEnd::connect(connector.end_options(addr)) else { return false };
@@ -83,11 +63,8 @@ fn confirms(connector: &Connector, addr: &str, node: &Node, names: &[String]) ->
     }
 
     let deadline = Instant::now() + STATUS_TIMEOUT;
-    match messages::ask(&end, CLOSE_CONNECTIONS, &ConnectionNames(names.to_vec()), deadline) {
-        Ok(Some(ConnectionNames(left))) => left.is_empty(),
-        // Version 0.2 and earlier lack this call. For them, it has to suffice that the node is responding again.
-        _ => Instant::now() < deadline && is_node_there(),
-    }
+    let reply = messages::ask(&end, CLOSE_CONNECTIONS, &ConnectionNames(names.to_vec()), deadline);
+    matches!(reply, Ok(Some(ConnectionNames(left))) if left.is_empty())
 }
 
 /// Whether no process listens at `addr`. That is the case if a connection is refused. It is also the case if a new

@@ -12,7 +12,7 @@ use oarlock_cli::exit::{NoAnswer, UnknownResult};
 use oarlock_cli::output::remark;
 use oarlock_cli::progress::Stream;
 use oarlock_cli::resp::{Command, Reply};
-use oarlock_keyspace::{DATABASES, Level};
+use oarlock_keyspace::DATABASES;
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::TcpEnd;
 use oarlock_server::admin::messages::{self, ClusterStatus};
@@ -23,7 +23,6 @@ use parking_lot::Mutex;
 
 use super::abandoned::{Abandoned, Channel, NamedConnection, Node};
 use super::closing::{self, STATUS_TIMEOUT, client_addr_of};
-use super::server::Info;
 use super::tally::Tally;
 use super::time::UnixClock;
 
@@ -236,13 +235,6 @@ impl Target {
         }
     }
 
-    /// The cluster's feature level. If the user may not query it, returns the level that every cluster has.
-    pub(super) fn level(&self) -> anyhow::Result<Level> {
-        let reply = self.lenient_session().execute_one(0, &[b"INFO", b"raft"])?;
-        let number = Info::from_reply(&reply).get("raft_level").and_then(|it| it.parse().ok());
-        Ok(number.map_or(Level::ONE, Level::new))
-    }
-
     /// The databases that the cluster has, or only `only_db`, and their numbers of keys.
     pub(super) fn key_counts(&self, only_db: Option<u64>) -> anyhow::Result<Vec<(u64, u64)>> {
         let mut session = self.session();
@@ -282,11 +274,7 @@ impl Target {
         // Find out which node this connection has reached. Behind a load balancer, that may not be the node that
         // reported the status above. The client id in the reply to `HELLO` identifies the node.
         let client_id = hello.field("id").and_then(Reply::count);
-        let on_other_node = match client_id.filter(|id| !FrontEnd::is_client_of(cluster.asked, *id))
-        {
-            Some(id) if closing::has_own_client_ids(&self.connector, addr)? => Some(id),
-            _ => None,
-        };
+        let on_other_node = client_id.filter(|id| !FrontEnd::is_client_of(cluster.asked, *id));
         let member = cluster.members.into_iter().find(|member| {
             on_other_node.map_or(member.id == cluster.asked, |client_id| {
                 FrontEnd::is_client_of(member.id, client_id)

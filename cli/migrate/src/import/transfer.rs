@@ -110,14 +110,7 @@ fn restore(
         batch.into_iter().map(|item| ((item.number, item.record), item.load)).unzip();
     for ((number, record), reply) in keys.iter().zip(session.execute(db, &commands)?) {
         if let Some(error) = reply.error() {
-            let needs_level =
-                record.may_have_expiring_fields() && error.contains("is not supported");
-            let why = if needs_level {
-                "its fields expire, which needs level 3; finish the upgrade"
-            } else {
-                error
-            };
-            report.refuse(*number, record, why);
+            report.refuse(*number, record, error);
         }
     }
     Ok(())

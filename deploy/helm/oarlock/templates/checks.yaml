@@ -9,8 +9,8 @@
 {{- if has $replicas (list 1 2) -}}
   {{- fail "replicas must be 3 or more, since it takes three nodes to tolerate one failure; or 0, to stop the cluster" -}}
 {{- end -}}
-{{- if eq (int .Values.holdLevel) 1 -}}
-  {{- fail "holdLevel must be 2 or more, since feature level 1 has no users" -}}
+{{- if has (int .Values.holdLevel) (list 1 2 3 4) -}}
+  {{- fail "holdLevel must be 0, or 5 or more, since this version raises every cluster to feature level 5" -}}
 {{- end -}}
 
 {{- with .Values.tls -}}

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use oarlock_kvserver::resp::{CaughtUp, Store};
 use oarlock_kvserver::sharding::ReplicaHealth;
-use oarlock_kvserver::{ExecuteError, KvServer, Level, LocalClient};
+use oarlock_kvserver::{ExecuteError, KvServer, LocalClient};
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::Router;
 use parking_lot::{Mutex, RwLock};
@@ -18,7 +18,6 @@ use super::host::Host;
 use super::view::{SharedView, View};
 use crate::config::{FIRST, GroupId};
 use crate::replicas::observed::{Figures, ObservedPlacement};
-use crate::replicas::plan::Plan;
 use crate::replicas::planner::PlannerInput;
 
 pub(super) struct LocalGroups {
@@ -96,15 +95,6 @@ impl LocalGroups {
             return Some(self.first.clone());
         }
         self.member(group).map(|member| member.server)
-    }
-
-    /// The lowest level among those [members](Self::members).
-    pub(super) fn lowest_level_of_members(&self) -> Level {
-        self.members
-            .read()
-            .values()
-            .map(|member| member.server.level())
-            .fold(Level::HIGHEST, Level::min)
     }
 
     /// The servers of those [members](Self::members).
@@ -191,11 +181,6 @@ impl LocalGroups {
             replace_after: self.host.options.replace_after,
             now: Instant::now(),
         })
-    }
-
-    /// What the controller does next, according to `input`.
-    pub(super) fn plan(&self, input: PlannerInput<'_>) -> Plan {
-        if self.has_planner() { input.plan() } else { Plan::default() }
     }
 
     /// See [`Store::catch_up`]. The first group goes first, since it knows which other groups there are.

@@ -19,9 +19,6 @@
 //!
 //! The list below names each use of local state, and why that use is safe. Add any new use to it.
 //!
-//! - **The feature level, to choose a request's metadata.** Some metadata exists only from a certain level on. A
-//!   request that omits it states which level the node assumed. If the leader is at a higher level, it replies with its
-//!   own level, and the node sends the request again (`kvserver/src/service/messages.rs`).
 //! - **The feature level, to reject a command.** The node rejects a command that needs a higher level only if the
 //!   members' latest reports also show that the cluster is below that level.
 //! - **The ACL, for commands that read or write keys.** A request states the version of the ACL against which the node
@@ -61,7 +58,7 @@
 //! | `server` | [`ShardedNode`], which starts and stops everything below |
 //! | `shard_state` | a group's replicated state outside its store |
 //! | `messages` | the commands for that state, and the calls of `oarlock group` |
-//! | `command_check` | detects commands that a member could not decode |
+//! | `command_check` | detects commands that cannot be decoded |
 //! | `view` | this node's copy of the controller's state, and which group owns which slot |
 //! | `host`, `local_groups` | the replicas on this node |
 //! | `group_clients` | this process's client for each group |
@@ -72,7 +69,6 @@
 //! | `supervisor` | creates and deletes replicas, changes members and leaders, and runs the migrator |
 //! | `steps` | delivers the migrator's steps to their groups, through another node if necessary |
 //! | `node_changes` | adds nodes, and drains those that are removed |
-//! | `level_one` | what a node does differently while the cluster is at level 1 |
 //! | `back_pressure` | asks a group's leader whether writes must wait for eviction |
 //! | `links` | lets all groups share one connection between two nodes |
 //! | `gateway` | the router in a process without a replica, and the node's service for such a process |
@@ -89,7 +85,6 @@ mod command_check;
 pub mod gateway;
 mod group_clients;
 mod host;
-mod level_one;
 mod links;
 mod liveness;
 mod local_groups;

@@ -23,9 +23,7 @@ impl LocalGroups {
             if !self.host.is_current() {
                 return Ok(ChangeState::Committing(nodes));
             }
-            if self.has_planner()
-                && let Some(state) = self.look(|input| self.drain(input, change))
-            {
+            if let Some(state) = self.look(|input| self.drain(input, change)) {
                 return state;
             }
         }
@@ -74,8 +72,7 @@ impl LocalGroups {
     /// Whether the other groups have finished the membership changes that result from the last addition or removal of a
     /// node.
     pub(super) fn have_groups_followed(&self) -> bool {
-        self.have_groups_followed_at_level_one()
-            .unwrap_or_else(|| self.look(|input| input.have_groups_followed()))
+        self.look(|input| input.have_groups_followed())
     }
 
     /// See [`ShardedNode::is_needed`](super::ShardedNode::is_needed).

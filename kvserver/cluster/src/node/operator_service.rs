@@ -61,8 +61,7 @@ fn begin_change(groups: Arc<LocalGroups>, settled: u64, change: GroupChange, slo
     if let Err(reason) = check(&groups, &change) {
         return slot.complete(codec::encode(&GroupsReply(Err(Error::Invalid(reason)))).ok());
     }
-    let members =
-        groups.new_members_at_level_one().unwrap_or_else(|| vec![PLACED_BY_CONTROLLER.to_owned()]);
+    let members = vec![PLACED_BY_CONTROLLER.to_owned()];
     pass_on(groups, &ShardCommand::Change { settled, change, members }, slot);
 }
 
@@ -84,7 +83,6 @@ fn check(groups: &LocalGroups, change: &GroupChange) -> Result<(), String> {
     let view = groups.view.get();
     let with_slots = view.controller.placement.groups();
     let mut desired = view.controller.desired().clone();
-    groups.check_level_for(change)?;
     let new_groups = match *change {
         GroupChange::Add(count) => usize::from(count),
         GroupChange::Replicas(replicas) => {
@@ -138,7 +136,7 @@ fn obstacle(node: PeerId, liveness: &Liveness) -> Option<String> {
 /// Replies with the [`Overview`]. A node is checked once more before it is reported as unreachable, because it may have
 /// started since the last poll.
 fn answer_overview(groups: Arc<LocalGroups>, slot: Completion) {
-    let silent = groups.look(|input| groups.plan(input).silent_nodes());
+    let silent = groups.look(|input| input.plan().silent_nodes());
     if silent.is_empty() {
         return slot.complete(codec::encode(&overview(&groups, &BTreeSet::new())).ok());
     }
@@ -198,10 +196,10 @@ pub(super) fn overview(groups: &LocalGroups, answering: &BTreeSet<PeerId>) -> Ov
         let placement = &controller.placement;
         // A node that has just started has a stale state until a leader tells it what is committed.
         let is_informed = groups.host.is_current() && groups.leader(FIRST).is_some();
-        let mut plan = if groups.has_planner() && !is_informed {
-            Plan { action: None, waits: vec![Wait::Leader(FIRST)] }
+        let mut plan = if is_informed {
+            input.plan()
         } else {
-            groups.plan(input)
+            Plan { action: None, waits: vec![Wait::Leader(FIRST)] }
         };
         plan.note_answers_of(answering);
 
@@ -213,7 +211,6 @@ pub(super) fn overview(groups: &LocalGroups, answering: &BTreeSet<PeerId>) -> Ov
         let mut waits = Vec::from_iter(direction.map(str::to_owned));
         waits.extend(plan.action.as_ref().map(ToString::to_string));
         waits.extend(plan.waits.iter().map(Wait::to_string));
-        waits.extend(groups.waits_at_level_one(placement).iter().map(Wait::to_string));
 
         let zone_of = |node| Some((node, input.observed().zone(node)?.to_owned()));
         let nodes_of = |group| match controller.desired().groups.get(&group) {

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use oarlock_kvserver::heartbeat::{Beat, Section, Topic};
 use oarlock_raft::Change;
-use oarlock_rpc::{Method, Completion, Service, UnknownMethod, codec};
+use oarlock_rpc::{Completion, Method, Service, UnknownMethod, codec};
 use parking_lot::Mutex;
 
 use super::back_pressure::BACK_PRESSURE;

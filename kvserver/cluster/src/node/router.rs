@@ -55,9 +55,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, at, never, select};
-use oarlock_kvserver::resp::{Destination, Done};
-use oarlock_kvserver::sharding::{Action, RequestOutcome, ServiceRequest, scope_of, typed_scan_of};
-use oarlock_kvserver::{Answers, Batch, ExecuteError, Level, Op};
+use oarlock_kvserver::resp::{BatchRequest, Destination, Done};
+use oarlock_kvserver::sharding::{
+    Action, BatchDone, RequestOutcome, ServiceRequest, scope_of, typed_scan_of,
+};
+use oarlock_kvserver::{Answers, Batch, ExecuteError, Op};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
@@ -113,13 +115,26 @@ struct Round {
 }
 
 impl Router {
+    /// See [`Store::execute_with`](oarlock_kvserver::resp::Store::execute_with).
+    pub(super) fn execute_with(&self, ops: Vec<Op>, done: Done) {
+        let transaction = 0..ops.len();
+        self.execute_transactions(ops, vec![transaction], done);
+    }
+
     /// Executes `ops`, of which each range of `transactions` is atomic.
-    pub(super) fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
+    fn execute_transactions(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
         if self.clients.view.is_sharded() {
             return self.route(ops, Atomicity::Transactions(transactions), Origin::local(done));
         }
         let done = self.route_if_handed_back(transactions, OnResult::Whole(done));
         self.clients.first.submit(ServiceRequest::new(Action::Execute(ops), None), done);
+    }
+
+    /// See [`Store::execute_batch`](oarlock_kvserver::resp::Store::execute_batch).
+    pub(super) fn execute_batch(&self, request: BatchRequest, done: BatchDone) {
+        let BatchRequest { ops, batch, callers, admitted_at } = request;
+        let origin = Origin { id: None, callers, admitted_at, done: OnResult::ByClient(done) };
+        self.execute_in_batch(ops, batch, origin);
     }
 
     /// Whether `ops` would wait for a group that has no leader.
@@ -160,16 +175,14 @@ impl Router {
     /// Executes `ops` at their groups, and passes the answers to their `origin`. Each transaction is
     /// either executed atomically or refused as a whole.
     fn route(&self, ops: Vec<Op>, atomicity: Atomicity, origin: Origin) {
-        let level = || self.clients.context().known_level();
-        let ops: Vec<Op> =
-            ops.into_iter().map(|op| typed_scan_of(&op, level).unwrap_or(op)).collect();
+        let ops: Vec<Op> = ops.into_iter().map(|op| typed_scan_of(&op).unwrap_or(op)).collect();
 
         let is_moving = self.clients.view.get().is_moving();
         self.start_round(PendingRequest::new(ops, atomicity, origin, is_moving));
     }
 
     /// Executes the commands of independent clients.
-    pub(super) fn execute_in_batch(&self, ops: Vec<Op>, batch: Batch, origin: Origin) {
+    fn execute_in_batch(&self, ops: Vec<Op>, batch: Batch, origin: Origin) {
         if self.clients.view.is_sharded() {
             return self.route(ops, Atomicity::Batch(batch), origin);
         }
@@ -259,8 +272,6 @@ impl Router {
                 hashes.filter(|it| !self.scripts.contains(*group, *it)).map(|it| (*group, it)),
             );
         }
-        // Below feature level 2, a group cannot be asked for the source of a script, so no scripts are copied.
-        missing.retain(|_| self.clients.context().known_level() >= Level::TWO);
         missing
     }
 

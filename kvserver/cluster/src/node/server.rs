@@ -10,7 +10,8 @@ use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use oarlock_kvserver::heartbeat::Attachment;
 use oarlock_kvserver::resp::Store;
 use oarlock_kvserver::resp::gateway::GatewayLink;
-use oarlock_kvserver::{KvExtras, KvOptions, KvServer, Level};
+use oarlock_kvserver::sharding::GroupRole;
+use oarlock_kvserver::{KvOptions, KvServer, Level};
 use oarlock_raft::{Change, ChangeError, ChangeState, Cluster, Configuration, OpenError, PeerId};
 use oarlock_rpc::Service;
 use oarlock_storage::{DiskOptions, Persister};
@@ -55,30 +56,16 @@ pub struct ShardedNode {
 }
 
 impl ShardedNode {
-    /// Starts the first group from `persister`, like `KvServer::open_in`.
+    /// Starts the first group from `persister`, like `KvServer::open`.
     ///
-    /// The other groups start in the background. Each is stored in a subdirectory of `dir`, which
-    /// is opened with the options `disk`. Those options also give this node's id.
+    /// The other groups start in the background, and adopt the feature level of group 1. Each is stored in a
+    /// subdirectory of `dir`, which is opened with the options `disk`. Those options also give this node's id.
     pub fn open(
         cluster: Cluster,
         persister: Box<dyn Persister>,
         options: KvOptions,
         dir: &Path,
         disk: DiskOptions,
-    ) -> Result<Self, OpenError> {
-        let extras = KvExtras::default();
-        Self::open_with(cluster, persister, options, dir, disk, extras, PlacementOptions::default())
-    }
-
-    /// Like [`open`](Self::open), with two more sets of options. `extras` applies to group 1, and `placement` to the
-    /// placement of the other groups' replicas. The other groups adopt the feature level of group 1.
-    pub fn open_with(
-        cluster: Cluster,
-        persister: Box<dyn Persister>,
-        options: KvOptions,
-        dir: &Path,
-        disk: DiskOptions,
-        mut extras: KvExtras,
         placement: PlacementOptions,
     ) -> Result<Self, OpenError> {
         let me = PeerId(disk.node_id);
@@ -88,10 +75,9 @@ impl ShardedNode {
 
         let links = Links::new(cluster.connect);
         let cluster = Cluster { initial: cluster.initial, connect: links.clone() };
-        extras.shard_state = Some(GroupShardState::new(FIRST, Arc::clone(&view)));
-        let verify_every = extras.verify_every;
-        let log_hook = extras.log_hook.clone();
-        let open = || KvServer::open_with(me, cluster, persister, options.clone(), extras);
+        let shard_state = Some(GroupShardState::new(FIRST, Arc::clone(&view)) as _);
+        let role = GroupRole { shard_state, ..GroupRole::default() };
+        let open = || KvServer::open_group(me, cluster, persister, options.clone(), role);
         let first = oarlock_sync::log_scope::within(Some(FIRST.0), open)?;
         let host = Host::new(placement, dir.to_owned());
         let groups = Arc::new(LocalGroups::new(me, host, first, view));
@@ -106,8 +92,7 @@ impl ShardedNode {
         let (reasons, failures) = bounded(1);
         let alarm = Arc::new(Alarm { reasons, is_lasting: false.into() });
         let client_updater = ClientUpdater::new(Arc::clone(&groups), Arc::clone(&links));
-        let factory =
-            ReplicaFactory { links, dir: dir.to_owned(), disk, options, verify_every, log_hook };
+        let factory = ReplicaFactory { links, dir: dir.to_owned(), disk, options };
         let hosting = Hosting::new(Arc::clone(&groups), factory, Arc::clone(&alarm));
 
         let report_collector =
@@ -211,7 +196,7 @@ impl ShardedNode {
         &self,
         link: Arc<GatewayLink>,
         cluster_id: u64,
-        details: Option<oarlock_rpc::tcp::GatewayDetails>,
+        details: oarlock_rpc::tcp::GatewayDetails,
     ) -> Arc<dyn Service> {
         Arc::new(GatewayService::new(
             link,

@@ -73,10 +73,6 @@ impl GroupClients {
             ShardOutput::ConfiguredFor { groups, answer, settings } => {
                 self.spread_settings(groups, settings, answer, done);
             }
-            ShardOutput::Configured { answer, settings } => {
-                let groups = self.view.get().open_groups().split_off(1);
-                self.spread_settings(groups, settings, answer, done);
-            }
             other => done(other),
         }
     }

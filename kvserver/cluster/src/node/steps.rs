@@ -5,7 +5,7 @@
 //! twice or late, which is harmless.
 //!
 //! If a step cannot be delivered, its callback is simply dropped. The migrator then sees a call without a reply, and
-//! tries the next route. The same happens if the relay is a node of an earlier release, which does not know the method.
+//! tries the next route.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -2,22 +2,20 @@
 //! node's replicas and the other nodes' reports.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use oarlock_kvserver::resp::{CaughtUp, Destination, Done, Store};
-use oarlock_kvserver::sharding::{BatchDone, Callers};
+use oarlock_kvserver::resp::{BatchRequest, CaughtUp, Destination, Done, Store};
+use oarlock_kvserver::sharding::BatchDone;
 use oarlock_kvserver::{
-    Batch, KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op, Settings, SizeLimits,
+    KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op, Settings, SizeLimits,
 };
 use oarlock_raft::PeerId;
 use oarlock_sync::threads::ThreadSupervisor;
 
 use super::local_groups::LocalGroups;
 use super::router::Router;
-use super::router::origin::{OnResult, Origin};
 use crate::config::FIRST;
 use crate::replicas::observed::Figures;
 use crate::slots::Slots;
@@ -33,33 +31,11 @@ impl Store for NodeStore {
     }
 
     fn execute_with(&self, ops: Vec<Op>, done: Done) {
-        let transaction = 0..ops.len();
-        self.execute_batch(ops, vec![transaction], done);
+        self.router.execute_with(ops, done);
     }
 
-    fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
-        self.router.execute_batch(ops, transactions, done);
-    }
-
-    fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
-        self.router.execute_in_batch(ops, batch, Origin::local(done));
-    }
-
-    fn execute_for(
-        &self,
-        callers: Callers,
-        admitted_at: Instant,
-        ops: Vec<Op>,
-        batch: Batch,
-        done: BatchDone,
-    ) {
-        let origin = Origin {
-            id: None,
-            callers: Some(callers),
-            admitted_at: Some(admitted_at),
-            done: OnResult::ByClient(done),
-        };
-        self.router.execute_in_batch(ops, batch, origin);
+    fn execute_batch(&self, request: BatchRequest, done: BatchDone) {
+        self.router.execute_batch(request, done);
     }
 
     fn may_lag(&self) -> bool {
@@ -151,17 +127,12 @@ impl Store for NodeStore {
         Some(self.groups.first.level_report())
     }
 
-    fn known_level(&self) -> Level {
-        self.groups.first_client.known_level().min(self.groups.lowest_level_of_members())
-    }
-
     fn destination_of(&self, ops: &[Op]) -> Destination {
         self.router.destination_of(ops)
     }
 
     fn check_level(&self, needed: Level) -> Result<(), String> {
-        self.groups.first_client.check_level(needed)?;
-        self.groups.check_level_of_other_groups(needed)
+        self.groups.first_client.check_level(needed)
     }
 
     fn listeners(&self) -> Option<Arc<Listeners>> {

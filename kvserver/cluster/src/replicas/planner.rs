@@ -56,7 +56,7 @@ fn reconcile(step: PlacementStep) -> Need {
 }
 
 impl<'a> PlannerInput<'a> {
-    /// Computes the next step, and the conditions to wait for. Requires feature level 2 or higher.
+    /// Computes the next step, and the conditions to wait for.
     pub fn plan(&self) -> Plan {
         let planner = Planner::new(*self);
         let groups = self.controller.groups().into_iter().skip(1);

@@ -41,7 +41,15 @@ impl Nodes {
             let first = Box::new(MemoryPersister::new());
             let mut disk = DiskOptions::new(me);
             disk.segment_bytes = 1 << 20;
-            let node = ShardedNode::open(cluster, first, options, &dir, disk).unwrap();
+            let node = ShardedNode::open(
+                cluster,
+                first,
+                options,
+                &dir,
+                disk,
+                oarlock_shards::node::PlacementOptions::default(),
+            )
+            .unwrap();
             network.add_server(format!("peer {me}"), Arc::new(node.to_peers()));
             network.add_server(format!("node {me}"), Arc::new(node.to_clients()));
             node
@@ -146,7 +154,7 @@ fn a_node_needs_space_only_for_the_data_of_its_own_replicas() {
     let nodes = Nodes::start();
     let value = "x".repeat(VALUE_BYTES as usize);
     nodes.clerk("writer").command(["SET", "key", &value]).unwrap();
-    wait_until("level 2", || nodes.all[0].first().level() >= Level::TWO);
+    wait_until("the raise", || nodes.all[0].first().level() == Level::HIGHEST);
     nodes.begin(GroupChange::Replicas(Some(1)));
     wait_until("the key has left the first group, and all nodes count it", || {
         nodes.all.iter().all(|node| {

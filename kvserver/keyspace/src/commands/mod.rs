@@ -18,7 +18,6 @@
 
 mod acl;
 mod args;
-mod as_typed;
 mod bitmap;
 mod config;
 pub(crate) mod context;
@@ -48,16 +47,12 @@ use std::sync::LazyLock;
 pub use acl::bad_rule;
 pub(crate) use args::RunningArguments;
 pub use args::{Args, Arguments, database, integer, parse_integer};
-#[doc(hidden)]
-pub use as_typed::{ReplyForm, make_typed};
 pub use config::{ENCODING_PARAMETERS, FIXED_PARAMETERS, level_of_change, parameter_filter};
 pub use context::{CommandResult, Context, DataCommand, Handler, Planned};
 pub use error::{CommandError, quoted};
 pub use properties::{Category, Flag, Group, KeyFlag};
 pub use routing::{Merge, Routing, Scope};
 pub use spec::{Arity, CommandId, Keys, ReplySize, Spec, ToOperation};
-#[doc(hidden)]
-pub use stream::options::level_of_options;
 pub use table::Table;
 pub use waiting::call::{Attempt, Finding, WaitingCall};
 pub use waiting::row::{AwaitedKey, Waiting};

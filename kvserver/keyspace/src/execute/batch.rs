@@ -29,7 +29,7 @@ use crate::commands::{CommandError, Context};
 use crate::key::KeyRef;
 use crate::operation::{Answer, Batch, ClientFlags, LinkedPart, Op, OpError, Protocol};
 use crate::reply::Reply;
-use crate::tree::fetch_ahead::KEYS_AHEAD;
+use crate::tree::ahead::KEYS_AHEAD;
 
 /// Executes `ops`, and returns one answer for each.
 pub(super) fn execute<B: AsRef<[u8]>>(

@@ -5,9 +5,9 @@
 //! different state, and would disagree with replicas of older releases.
 //!
 //! To prevent that, each group's replicated state has a *feature level*. The level selects the available commands (by
-//! the field `level` in the command table), the [`Rules`] and the format of snapshots. A state begins at level 1. Once
-//! all members support a higher level, the leader raises the level with a log entry,
-//! [`Op::RaiseLevel`](crate::Op::RaiseLevel).
+//! the field `level` in the command table), the [`Rules`] and the format of snapshots. A state begins at level 1. Its
+//! leader raises the level with a log entry, [`Op::RaiseLevel`](crate::Op::RaiseLevel): to [`Level::OLDEST_SERVED`] at
+//! once, and further when all members support a higher level.
 //!
 //! A level never changes after its release. The tests in `kvserver/tests/replay` check that, and those in
 //! `kvserver/cluster/src/node/tests` check it for clusters with several groups.
@@ -46,6 +46,10 @@ impl Level {
     /// The level of release 0.5.0.
     pub const FIVE: Self = Self(5);
 
+    /// The lowest level at which this build serves clients. It only replays the entries of lower levels: a leader raises
+    /// its group to this level before it executes a request.
+    pub const OLDEST_SERVED: Self = Self::FIVE;
+
     /// The highest level that this build knows.
     pub const HIGHEST: Self = Self::FIVE;
 
@@ -79,6 +83,22 @@ impl Level {
             return Ok(());
         }
         Err(UnknownLevel { level: self, release: release.escape_ascii().to_string() })
+    }
+
+    /// Fails, with a message for the operator, unless this build can keep a cluster at the level.
+    #[doc(hidden)]
+    pub fn check_served(self) -> Result<(), String> {
+        let release = env!("CARGO_PKG_VERSION");
+        if self < Self::OLDEST_SERVED {
+            let oldest = Self::OLDEST_SERVED;
+            Err(format!(
+                "Oarlock {release} raises every cluster to level {oldest}; remove this setting"
+            ))
+        } else if self > Self::HIGHEST {
+            Err(format!("Oarlock {release} knows feature levels up to {}", Self::HIGHEST))
+        } else {
+            Ok(())
+        }
     }
 
     /// The rules by which entries are executed at this level.

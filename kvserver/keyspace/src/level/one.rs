@@ -1,15 +1,15 @@
-//! Level 1: what release 0.1.0 does differently from the highest level.
+//! Level 1: what release 0.1.0 does differently from level 2.
 //!
-//! Replaying a log of that release must reproduce the results that its clients received, so no value here may change.
-//! `kvserver/tests/replay` checks the results, costs and states of this level.
+//! Replaying a log of that release must reproduce the results that its clients received, so no value here may change. A
+//! rule that is not listed here has its level 2 value. `kvserver/tests/replay` checks the results, costs and states of
+//! this level.
 
 use super::costs::{Call, Cost, Work};
 use super::rules::Rules;
+use super::two;
 
 pub(super) const RULES: Rules = Rules {
-    ranks_reserve_claims: false,
     state_version: 5,
-    writes_blocks: false,
     has_collections: false,
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::One,
@@ -20,30 +20,11 @@ pub(super) const RULES: Rules = Rules {
     scan_steps_max: (16 << 20) * STEPS_PER_KEY,
     scan_begin_steps_max: (1 << 20) * STEPS_PER_KEY,
     rolls_back_watches: false,
-    expires_only_at_owner: false,
-    reports_no_delivery_capacity: false,
-    has_delivery_terms: false,
-    can_drain_when_full: false,
-    checks_growth_afterwards: false,
-    keeps_absolute_times: false,
-    keeps_shares_in_motion: false,
-    gives_credit: false,
-    works_in_bulk: false,
-    reads_streams_in_portions: false,
-    refreshes_consumers: false,
-    wakes_at_every_write: true,
     has_work_limit_errors: false,
     names_unknown_command: false,
     restores_only_strings: true,
-    restores_all_dialects: false,
-    has_options_of_redis_7_4: false,
-    has_stream_options_of_redis_8: false,
-    checks_permissions_by_options: false,
-    restores_expiring_fields: false,
-    can_evict: false,
-    has_functions: false,
-    shuffles_picks: false,
     value_too_long: Some("string exceeds maximum allowed size (proto-max-bulk-len)"),
+    ..two::RULES
 };
 
 /// This level counts time in scanned keys.

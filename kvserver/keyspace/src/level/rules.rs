@@ -2,7 +2,7 @@
 //! highest level.
 //!
 //! Code reads a field of `Rules` instead of comparing level numbers. To change what a log entry does, add a field, and
-//! set it to the old value in the file of each released level.
+//! set it to the old value in the file of the last released level. The levels below inherit it.
 
 use super::costs::{self, Call, Cost, Work};
 use crate::operation::{UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX};
@@ -79,7 +79,7 @@ pub struct Rules {
     /// consumer's idle time should be reset.
     pub(crate) refreshes_consumers: bool,
     /// Whether every write to a stream wakes the clients that are blocked on it, even a write that gives them nothing
-    /// to read. Nodes of release 0.2.0 have no other way to wake the next consumer.
+    /// to read.
     pub(crate) wakes_at_every_write: bool,
     /// Whether exceeding the work limit has its own errors. If not, it is reported as `AnswerTooLarge`.
     pub(crate) has_work_limit_errors: bool,

@@ -45,8 +45,7 @@ const WANTS_TAKEN_ANSWERS: u32 = 1 << 29;
 const IS_CONSUMER: u32 = 1 << 30;
 const TOUCHES_NO_KEYS: u32 = 1 << 31;
 
-/// Flags that the front end sets for one client of a batch. A build that does not know the feature level
-/// [`LEVEL`](Self::LEVEL) cannot decode a batch in which any flag is set.
+/// Flags that the front end sets for one client of a batch.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -60,19 +59,13 @@ pub struct ClientFlags {
     /// Whether it has sent `CLIENT NO-TOUCH ON`.
     pub touches_no_keys: bool,
     /// Whether the client is on the same host as a queue consumer, and has not been refused recently. It may then add
-    /// elements to a full store, as a worker does to retry a job. Requires [`LEVEL_OF_CLAIMS`](Self::LEVEL_OF_CLAIMS).
+    /// elements to a full store, as a worker does to retry a job.
     pub may_requeue: bool,
-    /// Whether the setting `reserve-users` names the client's user. Requires
-    /// [`LEVEL_OF_CLAIMS`](Self::LEVEL_OF_CLAIMS).
+    /// Whether the setting `reserve-users` names the client's user.
     pub is_reserve_user: bool,
 }
 
 impl ClientFlags {
-    pub const LEVEL: Level = Level::FOUR;
-
-    /// The first level that knows `may_requeue` and `is_reserve_user`.
-    pub const LEVEL_OF_CLAIMS: Level = Level::FIVE;
-
     fn to_bits(self) -> u32 {
         let bit = |is_set: bool, mask: u32| if is_set { mask } else { 0 };
         bit(self.wants_taken_answers, WANTS_TAKEN_ANSWERS)
@@ -162,35 +155,13 @@ impl Batch {
         }
     }
 
-    /// Clears the [`ClientFlags`] of all clients.
+    /// Sets `is_reserve_user` for all clients of a batch from a gateway, because only a node can decide that.
     #[doc(hidden)]
-    pub fn clear_flags(&mut self) {
-        for part in &mut self.parts {
-            part.ops %= 1 << FLAGS_SHIFT;
-        }
-    }
-
-    /// Corrects the [`ClientFlags`] in a batch from a gateway. It removes the flags that `level` does not support,
-    /// because a replica of an older release would misread them as an operation count. It also sets `is_reserve_user`
-    /// for all clients, because only a node can decide that.
-    #[doc(hidden)]
-    pub fn correct_flags(&mut self, level: Level, is_reserve_user: bool) {
-        if level < ClientFlags::LEVEL {
-            return self.clear_flags();
-        }
-        let has_claims = level >= ClientFlags::LEVEL_OF_CLAIMS;
+    pub fn set_reserve_user(&mut self, is_reserve_user: bool) {
         for part in self.parts.iter_mut().filter(|part| **part != LINK) {
-            let mut flags = ClientFlags::from_bits(part.ops);
-            flags.may_requeue &= has_claims;
-            flags.is_reserve_user = has_claims && is_reserve_user;
+            let flags = ClientFlags { is_reserve_user, ..ClientFlags::from_bits(part.ops) };
             part.ops = (part.ops % (1 << FLAGS_SHIFT)) | flags.to_bits();
         }
-    }
-
-    /// Whether any client has several parts.
-    #[doc(hidden)]
-    pub fn has_links(&self) -> bool {
-        self.parts.contains(&LINK)
     }
 
     /// The positions of each client's operations.

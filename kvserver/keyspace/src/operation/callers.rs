@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::activity::changes::TrackerId;
 use crate::bytes::Bytes;
-use crate::level::Level;
 
 /// The user of each operation of a request.
 ///
@@ -61,9 +60,6 @@ pub enum LoginCheck {
 }
 
 impl Callers {
-    /// The first feature level whose log can hold this metadata.
-    pub const LEVEL: Level = Level::THREE;
-
     /// The metadata for `ops` operations of one caller.
     pub fn of(ops: usize, caller: Option<Caller>) -> Self {
         let mut callers = Self::default();

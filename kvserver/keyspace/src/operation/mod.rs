@@ -371,14 +371,6 @@ impl<B> Op<B> {
         self.added_keys().chain(values).map(|bytes| bytes.as_ref().len())
     }
 
-    /// Whether this is an `Op::Settle` whose kind of `Settlement` was introduced after the feature level `level`. A
-    /// release that knows only levels up to `level` cannot decode it.
-    #[doc(hidden)]
-    pub fn is_settlement_above(&self, level: Level) -> bool {
-        matches!(self, Self::Settle { settlement, .. } if settlement.needs_level_three())
-            && level < Level::THREE
-    }
-
     /// Whether this operation changes nothing, so that it need not go through the log.
     pub fn is_read(&self) -> bool {
         matches!(

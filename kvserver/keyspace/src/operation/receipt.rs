@@ -138,10 +138,4 @@ pub enum Settlement {
     Reset,
 }
 
-impl Settlement {
-    /// Whether only the logs of level 3 and above can hold it.
-    #[doc(hidden)]
-    pub fn needs_level_three(self) -> bool {
-        !matches!(self, Self::Confirm | Self::HandBack)
-    }
-}
+impl Settlement {}

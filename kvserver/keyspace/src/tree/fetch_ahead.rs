@@ -6,18 +6,11 @@
 
 use std::iter;
 
-use smallvec::SmallVec;
-
 use crate::bytes::warm;
 use crate::key::Record;
+use crate::tree::ahead::{Ahead, KEYS_AHEAD};
 use crate::tree::memtable::Space;
 use crate::tree::section::Section;
-
-/// How many keys are fetched together. Their records fit into the first-level cache.
-pub(crate) const KEYS_AHEAD: usize = 32;
-
-/// One value for each of these keys.
-pub(crate) type Ahead<T> = SmallVec<T, KEYS_AHEAD>;
 
 /// Fetches the records at `positions` from the `memtables` and then the `sections`, each of which are the newest first.
 pub(super) fn fetch<'a>(

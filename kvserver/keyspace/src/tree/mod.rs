@@ -22,6 +22,7 @@
 //! - `part_merge`: merges those parts in the background.
 //! - `compaction_filter`: finds the records that later parts have replaced.
 
+pub(crate) mod ahead;
 pub mod compaction;
 mod compaction_filter;
 pub(crate) mod fetch_ahead;

@@ -92,7 +92,7 @@ fn resolve(arguments: &[Bytes]) -> Result<&'static DataCommand, Error> {
 fn explain(command: &DataCommand, error: Error) -> Error {
     let is_unknown = matches!(&error, Error::Reply { message, .. }
         if message.starts_with("unknown command") || message.starts_with("unknown subcommand"));
-    if !is_unknown || command.level == Level::ONE {
+    if !is_unknown || command.level <= Level::OLDEST_SERVED {
         return error;
     }
     let reason = format!(
@@ -106,9 +106,7 @@ fn explain(command: &DataCommand, error: Error) -> Error {
 fn wait(link: &mut dyn Link, mut call: WaitingCall) -> Result<Answer, Error> {
     let deadline = call.timeout().and_then(|timeout| Instant::now().checked_add(timeout));
 
-    // The first attempt is a probe: a plain read that checks whether there is data. A store at a
-    // lower feature level may have nodes of an earlier release. It refuses the command at this
-    // read, before we send it an operation that those nodes cannot decode.
+    // The first attempt is a probe: a plain read that checks whether there is data.
     let mut attempt = Attempt::Probe;
     let mut has_waited = false;
     loop {

@@ -14,7 +14,7 @@ use super::error::Error;
 use super::value::Value;
 use crate::error::ExecuteError;
 use crate::listeners::Waiter;
-use crate::resp::Store;
+use crate::resp::{BatchRequest, Store};
 
 impl dyn Store {
     /// Executes a Redis command that reads or writes the store's data, such as `GET` or `EVAL`, and
@@ -56,12 +56,15 @@ impl Link for LocalLink<'_> {
     }
 
     /// Sends `op` as a batch of one command. Only a command in a batch can be postponed and given
-    /// the slow-command slot, which is the permission to run a long command. The store omits the
-    /// batch if its feature level is too low.
+    /// the slow-command slot, which is the permission to run a long command.
     fn execute(&mut self, op: Op, batch: Option<Batch>) -> Result<Answer, Error> {
         execute_in_batch(&op, batch.unwrap_or_else(batch_of_one), |op, batch| {
             let (promise, awaited) = promise();
-            self.store.execute_shared(vec![op], batch, Box::new(|result| promise.keep(result)));
+            let request = BatchRequest { ops: vec![op], batch, callers: None, admitted_at: None };
+            self.store.execute_batch(
+                request,
+                Box::new(|result| promise.keep(result.into_single_client())),
+            );
             let answers = awaited.wait().unwrap_or(Err(ExecuteError::Stopped))?;
             answers.first().cloned().ok_or(Error::UnknownResult)
         })

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Change, Level, Message};
+use oarlock_keyspace::{Change, Message};
 use oarlock_raft::Index;
 use oarlock_rpc::codec::{self, CodecError, Wire};
 use parking_lot::Mutex;
@@ -74,9 +74,7 @@ impl EntryEvents {
     /// Creates the signal that tells a gateway that messages up to the entry `index` were withheld
     /// from it, because its user may not receive them.
     ///
-    /// The signal is an empty message list, which no real entry has. A gateway of release 0.4.0
-    /// reacts correctly too: before it delivers any message list, even an empty one, it waits until
-    /// its copy of the ACL has the version that the batch names.
+    /// The signal is an empty message list, which no real entry has.
     pub(super) fn withheld_messages(index: Index) -> Self {
         Self { index, messages: vec![Arc::default()], ..Self::default() }
     }
@@ -202,14 +200,8 @@ impl FeedBatch {
         })
     }
 
-    /// Encodes the reply of a replica at feature level `level`.
-    ///
-    /// From level 3 on, the settings version and the changed keys follow the other fields. Below that level they are
-    /// omitted, because the polling node may be unable to decode them.
-    pub fn encode(&self, level: Level) -> Result<Vec<u8>, CodecError> {
-        if level < Level::THREE {
-            return codec::encode(self);
-        }
+    /// Encodes the reply of a replica. The settings version and the changed keys follow the other fields.
+    pub fn encode(&self) -> Result<Vec<u8>, CodecError> {
         let changes: Vec<_> = self.events.iter().map(|events| events.changes()).collect();
         codec::encode_as::<WithChanges>(&WithChanges(
             self,
@@ -219,13 +211,10 @@ impl FeedBatch {
         ))
     }
 
-    /// Decodes the reply of a replica at any feature level.
+    /// Decodes the reply of a replica.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let whole = codec::decode::<WithChanges>(bytes);
-        let Ok(WithChanges(mut batch, settings_changes, changes_after, changes)) = whole else {
-            return codec::decode(bytes).map(|it: Self| Self { changes_after: it.through, ..it });
-        };
-
+        let WithChanges(mut batch, settings_changes, changes_after, changes): WithChanges =
+            codec::decode(bytes)?;
         for (events, changes) in batch.events.iter_mut().zip(changes) {
             Arc::get_mut(events).expect("decoded events are not shared").changes = Some(changes);
         }
@@ -646,21 +635,14 @@ mod tests {
     }
 
     #[virtual_time::test]
-    fn a_batch_carries_the_settings_version_only_from_level_three_on() {
-        type EventsAtLevelTwo = (Index, Vec<Vec<Message>>, Vec<u64>, bool);
-
+    fn a_batch_carries_the_settings_version() {
         let change_feed = ChangeFeed::default();
         change_feed.append(EntryEvents { settings_changes: 5, ..written(1, 0) });
         change_feed.append(EntryEvents { settings_changes: 6, ..written(2, 1) });
-        let [old, new] =
-            [Level::TWO, Level::THREE].map(|it| change_feed.read(Some(0)).encode(it).unwrap());
 
-        codec::decode_as::<FeedBatch, (Index, Index, Vec<EventsAtLevelTwo>, bool)>(&old).unwrap();
-        for (bytes, settings_changes) in [(old, 0), (new, 6)] {
-            let batch = FeedBatch::decode(&bytes).unwrap();
-            assert_eq!(span(&batch), (0, vec![2], 2));
-            assert_eq!(batch.settings_changes, settings_changes);
-        }
+        let batch = FeedBatch::decode(&change_feed.read(Some(0)).encode().unwrap()).unwrap();
+        assert_eq!(span(&batch), (0, vec![2], 2));
+        assert_eq!(batch.settings_changes, 6);
     }
 
     #[virtual_time::test]
@@ -672,12 +654,10 @@ mod tests {
         change_feed
             .append(EntryEvents { changes: Some(vec![Change::Everything]), ..written(2, 0) });
 
-        for (level, changes_after, count) in [(Level::TWO, 2, 0), (Level::THREE, 1, 1)] {
-            let batch =
-                FeedBatch::decode(&change_feed.read(Some(0)).encode(level).unwrap()).unwrap();
-            assert_eq!(batch.changes_after, changes_after);
-            assert_eq!(batch.events[0].changes().len(), count);
-        }
+        let batch = FeedBatch::decode(&change_feed.read(Some(0)).encode().unwrap()).unwrap();
+        assert_eq!(batch.changes_after, 1);
+        assert_eq!(batch.events[0].changes().len(), 1);
+
         change_feed.expire(now + READERS_RETURN_WITHIN);
         assert!(!change_feed.wants_changes());
     }

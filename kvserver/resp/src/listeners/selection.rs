@@ -17,7 +17,7 @@
 //!   that version, and otherwise polls again. On accepting it, the gateway disconnects exactly
 //!   those subscribers whose channels the ACL forbids, as a node does.
 //!
-//! Neither signal names a key or a channel. Both use fields that gateways of release 0.4.0 decode and act on.
+//! Neither signal names a key or a channel.
 
 use std::sync::{Arc, OnceLock};
 
@@ -32,9 +32,7 @@ const MARKER_TRACKER: TrackerId = TrackerId::MAX;
 
 /// The change feed marker for an entry that has changed the permissions of the user `name`.
 ///
-/// The marker is encoded as a key read by a reserved tracker id. Nodes of release 0.4.0 cannot
-/// decode an additional kind of [`Change`], but they ignore reads by unknown trackers. Those nodes
-/// may forward the marker to any gateway, so it contains only a hash of the user's name.
+/// The marker is encoded as a key read by a reserved tracker id. It contains only a hash of the user's name.
 pub(super) fn permissions_marker(name: &str) -> Change {
     let hash = SipHasher13::new_with_keys(2, 0).hash(name.as_bytes());
     Change::Read(hash.to_le_bytes()[..].into(), MARKER_TRACKER)
@@ -132,7 +130,6 @@ impl Selection {
 
 #[cfg(test)]
 mod tests {
-    use oarlock_keyspace::Level;
 
     use super::*;
     use crate::listeners::change_feed::ChangeFeed;
@@ -183,7 +180,7 @@ mod tests {
             settings_changes: APP.settings_changes,
             ..events
         });
-        let bytes = selection.apply(&change_feed.read(Some(0)), user).encode(Level::THREE).unwrap();
+        let bytes = selection.apply(&change_feed.read(Some(0)), user).encode().unwrap();
         assert!(!bytes.windows(6).any(|it| it == b"secret"));
         FeedBatch::decode(&bytes).unwrap()
     }

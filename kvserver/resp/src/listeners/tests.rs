@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Change, Level};
+use oarlock_keyspace::Change;
 use oarlock_rpc::codec;
 
 use super::change_feed::{ChangeFeed, FeedBatch};
@@ -41,6 +41,6 @@ fn a_batch_with_changes_is_encoded_while_its_member_restores_a_snapshot() {
         ..EntryEvents::default()
     });
 
-    let bytes = codec::of_state(|| change_feed.read(Some(0)).encode(Level::THREE)).unwrap();
+    let bytes = codec::of_state(|| change_feed.read(Some(0)).encode()).unwrap();
     assert_eq!(FeedBatch::decode(&bytes).unwrap().events[0].changes(), changes);
 }

@@ -73,8 +73,9 @@ use oarlock_sync::stages;
 
 use self::closed_loop::Forecast;
 use self::result_budget::{AnswerSize, Charge, ResultBudget};
+use super::BatchRequest;
 use super::event_queue::{AnsweredBatch, BatchPart, EventQueue, RequestKind};
-use super::pipeline::{BYTES_MAX, COMMANDS_MAX, Sharing, StoreRequest, answers_fit};
+use super::pipeline::{BYTES_MAX, COMMANDS_MAX, Sharing, StoreRequest};
 use super::{Destination, Store};
 use crate::error::{BatchResult, ExecuteError};
 use crate::mistake::NodeMistake;
@@ -234,7 +235,7 @@ impl Batches {
     /// Sends all requests that are due to the store.
     pub(super) fn submit(&mut self, now: Instant) {
         for kind in [RequestKind::Writes, RequestKind::Reads, RequestKind::Repeats] {
-            while let Some(due) = self.queues[kind as usize].pop_due_request(&*self.store, now) {
+            while let Some(due) = self.queues[kind as usize].pop_due_request(now) {
                 let DueRequest { group, since, ops, batch, callers, parts, charge } = due;
                 let completion = Completion {
                     events: Arc::clone(&self.events),
@@ -250,7 +251,9 @@ impl Batches {
                     continue;
                 }
                 let done = Box::new(move |result| completion.complete(result));
-                self.store.execute_for(callers, since, ops, batch, done);
+                let request =
+                    BatchRequest { ops, batch, callers: Some(callers), admitted_at: Some(since) };
+                self.store.execute_batch(request, done);
             }
         }
     }
@@ -395,7 +398,7 @@ impl CommandQueue {
     }
 
     /// If a request is due, fills it with the oldest commands.
-    fn pop_due_request(&mut self, store: &dyn Store, now: Instant) -> Option<DueRequest> {
+    fn pop_due_request(&mut self, now: Instant) -> Option<DueRequest> {
         let (_, group) = self.next_due().filter(|(deadline, _)| *deadline <= now)?;
         let lane = self.lanes.get_mut(&group)?;
         let oldest = lane.waiting.front()?;
@@ -423,21 +426,18 @@ impl CommandQueue {
         let mut answer_bytes_max = 0_usize;
         while let Some(Waiting { request, .. }) = lane.waiting.front() {
             let bytes_with_it = bytes + request.bytes;
-            let answers_with_it = answer_bytes_max.saturating_add(request.answer_bytes_max);
-
-            // Reads whose answers turn out not to fit are sent again.
-            let answers_fit = sharing == Sharing::Reads || answers_fit(answers_with_it, store);
             let commands_fit =
                 ops.len() + request.ops.len() <= COMMANDS_MAX && bytes_with_it <= BYTES_MAX;
             let may_share =
                 matches!(sharing, Sharing::Reads | Sharing::Writes) && request.sharing == sharing;
-            let may_join = parts.is_empty() || (may_share && commands_fit && answers_fit);
+            let may_join = parts.is_empty() || (may_share && commands_fit);
             if !may_join {
                 break;
             }
 
             let Some(waiting) = lane.waiting.pop_front() else { break };
-            (bytes, answer_bytes_max) = (bytes_with_it, answers_with_it);
+            bytes = bytes_with_it;
+            answer_bytes_max = answer_bytes_max.saturating_add(waiting.request.answer_bytes_max);
             self.bytes -= waiting.request.bytes.min(COUNTED_BYTES_MAX);
             lane.ops -= waiting.request.ops.len();
             let StoreRequest { transactions, flags, .. } = &waiting.request;

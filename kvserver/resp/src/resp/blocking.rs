@@ -1,4 +1,4 @@
-//! A blocking connection to one client, for programs that bring their own sockets.
+//! A blocking connection without a socket. A node uses it to execute a gateway's command, and tests use it as a client.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -7,6 +7,7 @@ use oarlock_keyspace::commands::Arguments;
 use oarlock_keyspace::{Answers, Batch, Callers, Protocol};
 use oarlock_rpc::promise;
 
+use super::BatchRequest;
 use super::pipeline::{Sharing, StoreRequest};
 use super::processor::{CommandProcessor, Next};
 use super::server_state::FrontEnd;
@@ -37,6 +38,7 @@ pub struct Connection {
 impl FrontEnd {
     /// Begins a connection whose bytes the caller transports. Returns `None` if the front end has
     /// as many clients as it allows.
+    #[doc(hidden)]
     pub fn connect(self: &Arc<Self>) -> Option<Connection> {
         let processor = CommandProcessor::new(Arc::clone(self), self.add_client(None, None)?);
         Some(Connection { front: Arc::clone(self), processor, again: None })
@@ -109,8 +111,10 @@ impl Connection {
 
         let (promise, awaited) = promise();
         let done = Box::new(move |result: BatchResult| promise.keep(result.into_single_client()));
-        let callers = Callers::of(request.ops.len(), request.caller);
-        self.front.store.execute_for(callers, Instant::now(), request.ops.into_vec(), batch, done);
+        let callers = Some(Callers::of(request.ops.len(), request.caller));
+        let ops = request.ops.into_vec();
+        let request = BatchRequest { ops, batch, callers, admitted_at: Some(Instant::now()) };
+        self.front.store.execute_batch(request, done);
         awaited.wait().unwrap_or(Err(ExecuteError::Stopped))
     }
 }

@@ -10,7 +10,7 @@ use std::slice;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::{Group, Keys};
-use oarlock_keyspace::{Batch, Bytes, Op, key_slot, keys_of};
+use oarlock_keyspace::{Bytes, Op, key_slot, keys_of};
 
 use super::Destination;
 use super::commands::context::{ClientState, Command, Handler, Transaction};
@@ -61,8 +61,7 @@ pub(super) fn split_transaction(
 ) -> Option<(SplitCommand, Parts)> {
     let transaction = splittable_transaction(front, state, command)?;
     let has_one_group = front.store.destination_of(&transaction.ops) == Destination::OnlyGroup;
-    let takes_several_transactions = front.store.known_level() >= Batch::LEVEL_OF_LINKS;
-    if has_one_group || !takes_several_transactions || !spans_slots(state, command, &[]) {
+    if has_one_group || !spans_slots(state, command, &[]) {
         return None;
     }
 

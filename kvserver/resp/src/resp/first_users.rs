@@ -135,9 +135,6 @@ impl FirstUsers {
     /// A new store gets all users in one atomic request. If the store already has several Raft
     /// groups (`has_groups`), the users are created one at a time.
     pub fn make(&self, front: &FrontEnd, has_groups: bool) -> bool {
-        if front.store.check_level(Level::TWO).is_err() {
-            return false;
-        }
         if has_groups
             && front.users.stored().is_empty()
             && !change(front, vec![self.closing.clone()])

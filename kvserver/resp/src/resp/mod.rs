@@ -26,7 +26,7 @@
 //! | `cross_slot` | decides whether a command across hash slots is split, and records those that are not |
 //! | `rejection` | rejects the rest of a pipeline after an error that clients retry |
 //! | `processor` | one client's commands and replies, without a socket and without blocking |
-//! | `blocking` | a blocking connection, for programs that bring their own sockets |
+//! | `blocking` | a connection without a socket, for the commands that a node executes for a gateway |
 //! | `gateway` | what a node does for a gateway, and what a gateway does besides |
 //! | `batch` | combines the commands of many connections into one request to the store |
 //! | `connection` | one non-blocking socket, its buffers and its TLS |
@@ -54,7 +54,6 @@ mod parse;
 mod pipeline;
 mod processor;
 mod rejection;
-mod released_reply;
 mod server_state;
 mod serving;
 mod stream;
@@ -62,6 +61,7 @@ mod stream;
 mod tests;
 mod visitor;
 
+#[doc(hidden)]
 pub use blocking::{Connection, Flow};
 pub(crate) use commands::table::front_end_command_of;
 pub use exchange::Exchange;
@@ -71,7 +71,6 @@ pub use naming::MasterNaming;
 pub use oarlock_keyspace::Protocol;
 pub use oarlock_keyspace::commands::Arguments;
 pub use parse::{ParseLimits, Parser, ProtocolError};
-pub use released_reply::{Reply, Writer};
 #[doc(hidden)]
 pub use server_state::admin_right::AdminRight;
 pub use server_state::audit::AUDIT_TARGET;
@@ -92,80 +91,31 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use oarlock_raft::PeerId;
-use oarlock_rpc::promise;
 use oarlock_sync::threads::ThreadSupervisor;
 
-use crate::error::{BatchDone, BatchResult, ExecuteError};
+use crate::error::BatchDone;
 pub use crate::error::{CaughtUp, Done};
 use crate::key_counts::KeyCounts;
 use crate::level_report::LevelReport;
 use crate::listeners::Listeners;
 use crate::status::NodeStatus;
-use oarlock_keyspace::commands::{ReplyForm, make_typed};
-use oarlock_keyspace::{Answer, Answers, Batch, Callers, Level, Op, Settings, SizeLimits};
+use oarlock_keyspace::{Batch, Callers, Level, Op, Settings, SizeLimits};
 
-/// The store, as the front end uses it.
-///
-/// An implementation that runs a `KvMachine` itself also needs a
-/// `NodeClock`. Without one, the machine's time stands still and no key
-/// expires.
+/// The store, as the front end uses it. A node and a gateway each implement it. The default methods describe a store
+/// with one group and no followers.
 pub trait Store: Send + Sync + 'static {
-    /// Executes `ops` atomically, in order, and at most once.
+    /// Executes `ops` atomically, in order, and at most once, without checking the ACL.
     ///
     /// Must not block. Calls `done` with the result exactly once and within a bounded time,
     /// possibly on the caller's thread. `done` does not block either.
     fn execute_with(&self, ops: Vec<Op>, done: Done);
 
-    /// Like [`execute_with`](Self::execute_with), for the commands of many clients. Only the
-    /// operations within each range of `transactions` must be atomic. By default all operations
-    /// are.
-    fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
-        drop(transactions);
-        self.execute_with(ops, done);
-    }
-
-    /// Like [`execute_batch`](Self::execute_batch), with a [`Batch`] that tells the clients apart. The
-    /// front end calls this method, and sends an operation again if its answer says that it
-    /// [is postponed](Answer::is_postponed). By default no operation is.
-    ///
-    /// Most commands arrive here as [`Op::Command`]. The default implementation converts the string
-    /// commands for database 0 into typed operations, so `execute_with` and `execute_batch` see
-    /// `DEL` as [`Op::Del`] and `INCR` as [`Op::IncrBy`]. A store that overrides this method avoids
-    /// the conversion, and sees the commands' original arguments.
-    fn execute_shared(&self, mut ops: Vec<Op>, batch: Batch, done: Done) {
-        let forms: Vec<_> = ops.iter_mut().map(make_typed).collect();
-        let reply = move |answers: Answers| {
-            let reply_to = |(answer, form): (&Answer, Option<ReplyForm>)| {
-                form.map_or_else(|| answer.clone(), |form| form.reply_to(answer))
-            };
-            Answers(answers.iter().zip(forms).map(reply_to).collect())
-        };
-        let done = Box::new(move |result: Result<Answers, _>| done(result.map(reply)));
-        self.execute_batch(ops, batch.transactions().collect(), done);
-    }
-
-    /// Like [`execute_shared`](Self::execute_shared), but `callers` also names the ACL user of each
-    /// operation. `admitted_at` is when the front end accepted the operations.
-    ///
-    /// If the nodes' copies of the ACL [may lag](Self::may_lag), the store checks the users'
-    /// permissions again. The store starts no write if a [process pause](Self::last_pause_end) has
-    /// ended after `admitted_at`, because the client may have given up meanwhile.
-    #[doc(hidden)]
-    fn execute_for(
-        &self,
-        callers: Callers,
-        admitted_at: Instant,
-        ops: Vec<Op>,
-        batch: Batch,
-        done: BatchDone,
-    ) {
-        drop((callers, admitted_at));
-        self.execute_shared(ops, batch, Box::new(|result| done(BatchResult::Whole(result))));
-    }
+    /// Like [`execute_with`](Self::execute_with), for the commands of independent clients. The caller sends an
+    /// operation again if its answer says that it [is postponed](oarlock_keyspace::Answer::is_postponed).
+    fn execute_batch(&self, request: BatchRequest, done: BatchDone);
 
     /// Whether this node's ACL can be stale even after it has [caught up](Self::catch_up). By
     /// default it cannot.
-    #[doc(hidden)]
     fn may_lag(&self) -> bool {
         false
     }
@@ -176,14 +126,12 @@ pub trait Store: Send + Sync + 'static {
     ///
     /// The front end calls this before each command, so it should take no lock. By default a node
     /// always keeps up.
-    #[doc(hidden)]
     fn is_keeping_up(&self) -> bool {
         true
     }
 
     /// Whether this node's ACL and settings are at most two seconds behind those of the store. By
     /// default they are.
-    #[doc(hidden)]
     fn is_current(&self) -> bool {
         true
     }
@@ -191,13 +139,11 @@ pub trait Store: Send + Sync + 'static {
     /// When this process last resumed after being suspended for seconds, for example in a frozen
     /// virtual machine. The front end calls this in each round of an event loop, so it should take
     /// no lock. By default no pause is detected.
-    #[doc(hidden)]
     fn last_pause_end(&self, _now: Instant) -> Option<Instant> {
         None
     }
 
     /// Whether this node knows the leader of any group. Must not block.
-    #[doc(hidden)]
     fn has_leader(&self) -> bool {
         self.status().leader.is_some()
     }
@@ -216,16 +162,8 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
-    /// Like [`execute_with`](Self::execute_with), but blocks until the result is there.
-    fn execute(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {
-        let (promise, awaited) = promise();
-        self.execute_with(ops, Box::new(move |result| promise.keep(result)));
-        awaited.wait().unwrap_or(Err(ExecuteError::Stopped))
-    }
-
     /// The supervisor of the store's threads. A port of the store puts its own threads under it, so
     /// that store and port stop together.
-    #[doc(hidden)]
     fn thread_supervisor(&self) -> Option<ThreadSupervisor> {
         None
     }
@@ -243,7 +181,6 @@ pub trait Store: Send + Sync + 'static {
 
     /// Whether the setting `reserve-users` names this user. A node asks for each batch of a gateway, so this should not
     /// copy the settings.
-    #[doc(hidden)]
     fn is_reserve_user(&self, name: &str) -> bool {
         self.settings().is_reserve_user(name)
     }
@@ -263,7 +200,6 @@ pub trait Store: Send + Sync + 'static {
 
     /// Whether results are delayed because a slow command is running. While this is true, the front
     /// end suspends the timeouts of its own waits. Must not block.
-    #[doc(hidden)]
     fn is_working_long(&self) -> bool {
         false
     }
@@ -272,7 +208,6 @@ pub trait Store: Send + Sync + 'static {
     /// the time at which the write should check again. Returns `None` if it may proceed.
     ///
     /// The `writer`, which is a client's id and waker, may be woken earlier. Must not block.
-    #[doc(hidden)]
     fn back_pressure_until(&self, slot: u16, writer: (u64, Waker)) -> Option<Instant> {
         drop((slot, writer));
         None
@@ -283,7 +218,6 @@ pub trait Store: Send + Sync + 'static {
 
     /// The size of the keys and values of which this node has a replica. Must not block. By default that
     /// is all the data of the status.
-    #[doc(hidden)]
     fn local_data_bytes(&self) -> u64 {
         self.status().data_bytes
     }
@@ -301,16 +235,8 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
-    /// A feature level that all Raft groups of the store are known to have reached. Must not block.
-    /// The default is the lowest level.
-    #[doc(hidden)]
-    fn known_level(&self) -> Level {
-        Level::ONE
-    }
-
     /// The Raft group that executes `ops`. The front end makes separate requests for each group.
     /// Must not block.
-    #[doc(hidden)]
     fn destination_of(&self, ops: &[Op]) -> Destination {
         let _ = ops;
         Destination::OnlyGroup
@@ -344,10 +270,24 @@ pub trait Store: Send + Sync + 'static {
 
     /// Calls `done` once this node's listeners have seen at least the acknowledged writes to the
     /// keys in these `slots`.
-    #[doc(hidden)]
     fn catch_up_with(&self, _slots: &[u16], done: CaughtUp) {
         self.catch_up(done);
     }
+}
+
+/// The operations of several clients, which go to the store as one request.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct BatchRequest {
+    pub ops: Vec<Op>,
+    /// Says which operations belong to which client, and which form transactions.
+    pub batch: Batch,
+    /// The ACL user of each operation. The store checks their permissions again, because this process's copy of the ACL
+    /// may be stale. `None` for a thread of this process, to which the ACL does not apply.
+    pub callers: Option<Callers>,
+    /// When the front end accepted the operations. The store starts no write if a [process pause](Store::last_pause_end)
+    /// has ended since, because the client may have given up. `None` for a thread of this process.
+    pub admitted_at: Option<Instant>,
 }
 
 /// The part of a [`Store`] that executes some operations.

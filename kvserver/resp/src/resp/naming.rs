@@ -14,23 +14,18 @@ use std::task::Wake;
 use std::time::{Duration, Instant};
 
 use oarlock_raft::{PeerId, Peers, Term};
-use oarlock_rpc::{Method, Completion, Service, UnknownMethod, codec};
+use oarlock_rpc::{Completion, Method, Service, UnknownMethod, codec};
 use parking_lot::Mutex;
 
 use self::chooser::Chooser;
 use super::event_queue::SentinelEvent;
 use super::server_state::FrontEnd;
 use super::server_state::clients::Client;
-use super::server_state::master::{Candidacy, Decision, Naming, Notice};
+use super::server_state::master::{Candidacy, Decision, Notice};
 use crate::heartbeat::{Attachment, BEAT, Beat, Heartbeat, Section, Topic};
 use crate::resp::libraries::Need;
-use crate::status::NodeStatus;
 
 const NOTICE: Method = Method::urgent("Master.Bulletin");
-
-/// If a leader names no master within this many rounds, it is assumed to run a release without this
-/// service.
-const UNNAMED_ROUNDS_MAX: u32 = 8;
 
 /// How many heartbeat rounds a node may be *cut off* before it disconnects its subscribers. A node
 /// is cut off if it cannot reach a leader that other nodes reach. The delay is needed because a
@@ -57,15 +52,8 @@ pub struct MasterNaming {
     front: Arc<FrontEnd>,
     /// Present while this node leads. It is locked before the [named master](FrontEnd::master).
     chooser: Mutex<Option<Chooser>>,
-    round_counts: Mutex<RoundCounts>,
-}
-
-/// Two counts of consecutive heartbeat rounds: those in which the leader has named no master, and
-/// those in which this node could not reach a leader that other nodes reach.
-#[derive(Default)]
-struct RoundCounts {
-    unnamed: u32,
-    cut_off: u32,
+    /// The number of consecutive heartbeat rounds in which this node could not reach a leader that other nodes reach.
+    cut_off_rounds: Mutex<u32>,
 }
 
 impl MasterNaming {
@@ -73,7 +61,7 @@ impl MasterNaming {
     /// client address.
     pub fn new(me: PeerId, front: Arc<FrontEnd>, sentinel_addr: Option<String>) -> Arc<Self> {
         front.master.join(me, sentinel_addr);
-        Arc::new(Self { me, front, chooser: Mutex::default(), round_counts: Mutex::default() })
+        Arc::new(Self { me, front, chooser: Mutex::default(), cut_off_rounds: Mutex::default() })
     }
 
     /// Takes part in the `heartbeat`, until the result is dropped.
@@ -114,9 +102,8 @@ impl MasterNaming {
     fn begin_round(&self, others: &Peers) {
         let status = self.front.store.status();
         self.front.master.review(&status, self.front.is_fit(&status), Instant::now());
-        let mut round_counts = self.round_counts.lock();
-        self.name_self_under_silent_leader(&status, &mut round_counts.unnamed);
-        self.disconnect_subscribers_if_cut_off(&mut round_counts.cut_off);
+        let mut cut_off_rounds = self.cut_off_rounds.lock();
+        self.disconnect_subscribers_if_cut_off(&mut cut_off_rounds);
 
         let leads = status.leader == Some(self.me);
         let mut chooser = self.chooser.lock();
@@ -140,25 +127,6 @@ impl MasterNaming {
         {
             listeners
                 .disconnect_subscribers("this node does not reach the leader of one of the groups");
-        }
-    }
-
-    /// Makes this node report itself as the master if the leader has chosen none for several
-    /// rounds. Such a leader runs an earlier release, and the nodes of that release also report
-    /// themselves.
-    fn name_self_under_silent_leader(&self, status: &NodeStatus, unnamed_rounds: &mut u32) {
-        let master = &self.front.master;
-        let is_named = master.candidacy().naming.is_some_and(|it| it.term >= status.term);
-        if is_named || status.leader.is_none() {
-            *unnamed_rounds = 0;
-            return;
-        }
-
-        *unnamed_rounds += 1;
-        if *unnamed_rounds > UNNAMED_ROUNDS_MAX {
-            let naming = Some(Naming { term: status.term, serial: 0, node: self.me });
-            let decision = Decision { naming, is_ending: false };
-            self.take_notice(master.notice(status, decision, [self.me].into()));
         }
     }
 

@@ -5,10 +5,6 @@
 //! it returns them unexecuted. The pipeline sends them again, so the client does not notice those
 //! limits. Some of the commands may form transactions. A transaction has one reply, and fails or is
 //! postponed as a whole.
-//!
-//! At feature level 1, the store postpones nothing. So a request that writes takes only as many
-//! commands as are certain to fit, and a read-only request is sent again from the first result that
-//! did not fit.
 
 pub(super) mod positions;
 pub(super) mod split;
@@ -20,10 +16,7 @@ use std::{mem, slice};
 
 use oarlock_keyspace::commands::{CommandError, CommandId, Planned};
 use oarlock_keyspace::reply::Writer;
-use oarlock_keyspace::{
-    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Batch, Caller, ClientFlags, Op, OpError,
-    SizeLimits,
-};
+use oarlock_keyspace::{ANSWER_ITEM_BYTES, Answer, Caller, ClientFlags, Op, OpError, SizeLimits};
 use smallvec::SmallVec;
 
 use super::server_state::Stats;
@@ -80,7 +73,7 @@ impl StoreRequest {
 pub(super) enum Sharing {
     /// With other reads, whatever the size of their answers. Reads that do not fit are sent again.
     Reads,
-    /// With other writes, as long as the [answers fit](answers_fit).
+    /// With other writes.
     Writes,
     /// With no others.
     None,
@@ -99,13 +92,6 @@ impl Sharing {
             _ => Self::None,
         }
     }
-}
-
-/// Whether writes whose results have at most this size may share a request.
-///
-/// If the store's feature level can postpone commands, the results need not be certain to fit.
-pub(super) fn answers_fit(answer_bytes_max: usize, store: &dyn Store) -> bool {
-    answer_bytes_max <= ANSWER_BYTES_MAX || store.known_level() >= Batch::LEVEL
 }
 
 /// Commands that are parsed, but not yet sent to the store.
@@ -151,11 +137,8 @@ impl Pipeline {
             return false;
         }
 
-        let only_reads = !self.writes && planned.op.is_read();
-        let answer_bytes_max = self.answer_bytes_max.saturating_add(planned.answer_bytes_max);
         self.ops.len() < COMMANDS_MAX
             && self.bytes + bytes <= BYTES_MAX
-            && (only_reads || answers_fit(answer_bytes_max, store))
             && (self.transactions.joined.is_empty()
                 || self.is_of_same_group(slice::from_ref(&planned.op), store))
     }

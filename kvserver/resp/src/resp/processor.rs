@@ -26,7 +26,6 @@ mod failover;
 mod fences;
 mod in_flight;
 mod invalidations;
-mod level_note;
 mod login;
 mod lookups;
 mod monitor;
@@ -366,7 +365,7 @@ impl CommandProcessor {
         slice: &mut TimeSlice<'_>,
     ) -> Option<StoreRequest> {
         let step = match (row.handler, &self.state.transaction) {
-            (Handler::Exec, _) => transactions::exec(&self.front, &mut self.state),
+            (Handler::Exec, _) => transactions::exec(&mut self.state),
             (Handler::Watch, _) => transactions::watch(&mut self.state, &arguments),
             (Handler::ConfigGet(_), None) => {
                 Ok(transactions::config_get(&self.front, &self.state, &arguments))

@@ -5,7 +5,6 @@ use std::sync::mpsc::channel;
 use std::thread;
 
 use oarlock_front_end::listeners::feeds::Broadcast;
-use oarlock_keyspace::Level;
 use oarlock_rpc::{Completion, Method};
 
 use super::*;
@@ -52,7 +51,7 @@ impl End for Replica {
             changes_after: 9,
             settings_changes: 0,
         });
-        done.complete(batch.map(|it| it.encode(Level::THREE).unwrap()));
+        done.complete(batch.map(|it| it.encode().unwrap()));
     }
 
     fn is_transferring(&self) -> bool {

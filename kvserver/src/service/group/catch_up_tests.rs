@@ -71,7 +71,7 @@ fn encoded_batch(through: Index) -> Option<Vec<u8>> {
         changes_after: 0,
         settings_changes: 0,
     };
-    batch.encode(Level::THREE).ok()
+    batch.encode().ok()
 }
 
 fn start() -> (GroupClient, Arc<SlowLeader>) {
@@ -79,6 +79,7 @@ fn start() -> (GroupClient, Arc<SlowLeader>) {
     let end: Arc<dyn End> = Arc::clone(&leader) as _;
     let end_to = Box::new(move |_| Some(Arc::clone(&end)));
     let context = ClientContext::new(Duration::from_secs(2));
+    context.hear_level(Level::HIGHEST);
     let client = GroupClient::start(1, &context, end_to).unwrap();
     client.hear(LeaderHint { leader: Some((1, PeerId(1))), ..LeaderHint::default() });
     (client, leader)

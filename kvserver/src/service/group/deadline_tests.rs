@@ -41,7 +41,9 @@ fn start(is_transferring: bool) -> (GroupClient, Arc<SlowLeader>) {
         Arc::new(SlowLeader { is_transferring: is_transferring.into(), ..SlowLeader::default() });
     let end: Arc<dyn End> = Arc::clone(&leader) as _;
     let end_to = Box::new(move |_| Some(Arc::clone(&end)));
-    let client = GroupClient::start(1, &ClientContext::new(TIMEOUT), end_to).unwrap();
+    let context = ClientContext::new(TIMEOUT);
+    context.hear_level(crate::Level::HIGHEST);
+    let client = GroupClient::start(1, &context, end_to).unwrap();
     client.hear(LeaderHint { leader: Some((1, PeerId(1))), ..LeaderHint::default() });
     (client, leader)
 }

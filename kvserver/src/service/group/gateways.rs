@@ -12,14 +12,14 @@ use std::sync::Arc;
 use oarlock_front_end::listeners::change_feed::{FeedBatch, Selection};
 use oarlock_front_end::listeners::interest::Interest;
 use oarlock_keyspace::{Op, SizeLimits};
-use oarlock_raft::{PeerId, Vouch};
-use oarlock_rpc::{Lane, Completion, codec};
+use oarlock_raft::PeerId;
+use oarlock_rpc::{Completion, Lane, codec};
 use oarlock_sessions::table::ClientId;
 use serde::de::{Deserialize, Deserializer, SeqAccess, Visitor};
 
 use super::GroupClient;
 use crate::service::feed_poll::FeedPoll;
-use crate::service::messages::{AnyLength, KvCall, KvReply, REQUEST_BYTES_MAX};
+use crate::service::messages::{AnyLength, Forwarded, KvCall, KvReply, REQUEST_BYTES_MAX};
 use crate::service::node::{Node, Route, decode};
 use crate::service::request::ServiceRequest;
 use crate::service::workload::{KV_WORKLOAD, Workload};
@@ -83,7 +83,7 @@ impl ServiceRequest {
     pub fn from_call(args: &[u8], limits: SizeLimits) -> Option<Self> {
         // A decoded operation may take twenty times the memory of its encoding. So count the operations of a long call
         // before allocating them.
-        type Outline = (Option<Vouch>, ClientId, u64, u64, Counted<Op>);
+        type Outline = (Option<Forwarded>, ClientId, u64, u64, Counted<Op>);
         let has_few_ops =
             || codec::decode_as::<AnyLength, Outline>(args).is_ok_and(|it| it.4.fits(limits));
         let fits = args.len() <= REQUEST_BYTES_MAX
@@ -125,7 +125,7 @@ impl GroupClient {
                 });
             }
             Route::Peer(end) if end.is_connected() => {
-                Node::execute_there(&*end, &request, self.context.known_level(), done);
+                Node::execute_there(&*end, &request, done);
             }
             _ => done(Some(KvReply::NotLeader { leader: None })),
         }

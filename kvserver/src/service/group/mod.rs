@@ -48,7 +48,7 @@ impl ClientContext {
         Self {
             request_timeout,
             followers: Followers::Forward,
-            level: KnownLevel::new(Arc::default()),
+            level: KnownLevel::new(Arc::default(), Level::OLDEST_SERVED),
             long_work,
             pauses,
             listeners,

@@ -9,8 +9,9 @@ use oarlock_raft::PeerId;
 use oarlock_storage::MemoryPersister;
 
 use super::*;
+use crate::server::GroupRole;
 use crate::server::tests::{Cluster, steady};
-use crate::{KvExtras, KvOptions, KvServer};
+use crate::{KvOptions, KvServer};
 
 const LONG: Duration = Duration::from_secs(20);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(200);
@@ -45,10 +46,10 @@ impl Scene {
         let node = Cluster::new(1, KvOptions { request_timeout, ..KvOptions::default() });
         let holder = Cluster::new(1, KvOptions::default());
         let first_group = Some(holder.servers[0].clone());
-        let extras = KvExtras { first_group, group_number: 1, ..KvExtras::default() };
+        let role = GroupRole { first_group, group_number: 1, shard_state: None };
         let members = oarlock_raft::Cluster::of(PeerId(0), std::collections::BTreeMap::new());
         let persister = Box::new(MemoryPersister::new());
-        let second = KvServer::open_with(PeerId(0), members, persister, steady(), extras).unwrap();
+        let second = KvServer::open_group(PeerId(0), members, persister, steady(), role).unwrap();
         execute(&second, "DEL k");
 
         let end = holder.end_to_further("second", &second);

@@ -3,8 +3,8 @@
 //! On the leader, the thread raises the level if all offers allow it. On every node, it keeps the replies, so that an
 //! error message can name the members that prevent a raise.
 //!
-//! A new store must execute even its first request at the highest level. So the leader's request queue delays requests
-//! until the level thread has tried to raise the level.
+//! The leader's request queue delays requests until the group has the oldest served level. A new store must execute even
+//! its first request at the highest level, so its requests also wait until the level thread has tried to reach that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,9 +75,14 @@ struct State {
 }
 
 impl LevelManager {
-    pub(crate) fn new(me: PeerId, source: LevelSource, machine: &KvMachine) -> Arc<Self> {
+    pub(crate) fn new(
+        me: PeerId,
+        source: LevelSource,
+        oldest_served: Level,
+        machine: &KvMachine,
+    ) -> Arc<Self> {
         let level = Arc::clone(&machine.published_level);
-        let known = KnownLevel::new(Arc::clone(&level));
+        let known = KnownLevel::new(Arc::clone(&level), oldest_served);
         Arc::new(Self {
             me,
             source,
@@ -101,7 +106,12 @@ impl LevelManager {
     /// The level that a new member must offer.
     pub(crate) fn required(&self) -> Level {
         let proposed = self.state.lock().proposed;
-        proposed.max(self.level.get())
+        proposed.max(self.level.get()).max(self.known.oldest_served)
+    }
+
+    /// Whether this peer's own state has a level at which this build serves.
+    pub(crate) fn is_served(&self) -> bool {
+        self.level.get() >= self.known.oldest_served
     }
 
     /// Whether a leader must delay requests, because the level may be about to rise.
@@ -123,49 +133,30 @@ impl LevelManager {
 
     fn is_undecided(&self, state: &State) -> bool {
         let is_new_store = self.is_unused() && state.rounds_led < DELAYING_ROUNDS_MAX;
-        !state.has_ended && (state.reports.is_none() || is_new_store)
+        !state.has_ended && (!self.is_served() || state.reports.is_none() || is_new_store)
     }
 
     /// See [`Store::check_level`](crate::resp::Store::check_level).
     pub(crate) fn check(&self, needed: Level) -> Result<(), String> {
-        self.check_by(needed, || match &self.state.lock().reports {
-            Some(reports) => self.obstacles(needed, reports),
-            None if self.is_unused() => None,
-            // No round has finished yet. A node whose `hold_level` keeps it at its current level executes requests even
-            // before its first round, so check at least this node's own offer.
-            None => self.obstacles(needed, &[(self.me, Some(self.report()))].into()),
-        })
-    }
-
-    /// Whether the store has reached the feature level `needed`, or may reach it because no member is known to prevent
-    /// the raise.
-    pub(crate) fn may_reach(&self, needed: Level) -> bool {
-        self.ceiling().max(self.known.get()) >= needed && self.check(needed).is_ok()
-    }
-
-    /// Like [`check`](Self::check), but queries the members now, and waits for their replies. The cached replies may be
-    /// outdated: a member that was down during the last round may have started since.
-    pub(crate) fn check_afresh(&self, needed: Level, raft: &Raft) -> Result<(), String> {
-        self.check_by(needed, || self.obstacles(needed, &self.ask_members(raft)))
-    }
-
-    fn check_by(
-        &self,
-        needed: Level,
-        obstacles_of_members: impl FnOnce() -> Option<String>,
-    ) -> Result<(), String> {
-        let level = self.known.get();
-        if level >= needed {
+        let oldest_served = self.known.oldest_served;
+        if needed <= oldest_served || needed <= self.known.get() {
             return Ok(());
         }
 
         let obstacles = match self.source {
-            LevelSource::Offers { .. } => obstacles_of_members(),
+            LevelSource::Offers { .. } => match &self.state.lock().reports {
+                Some(reports) => self.obstacles(needed, reports),
+                None if self.is_unused() => None,
+                // No round has finished yet. A node whose `hold_level` keeps it at its current level executes requests even
+                // before its first round, so check at least this node's own offer.
+                None => self.obstacles(needed, &[(self.me, Some(self.report()))].into()),
+            },
             LevelSource::FirstGroup { .. } if self.is_unused() => None,
             LevelSource::FirstGroup { .. } => {
                 Some("a group has yet to rise (try again)".to_owned())
             }
         };
+        let level = self.known.get().max(oldest_served);
         obstacles.map_or(Ok(()), |obstacles| {
             Err(format!("the cluster is at level {level}, not yet at {needed}: {obstacles}"))
         })
@@ -185,10 +176,11 @@ impl LevelManager {
 
     /// The highest level to which this node would raise its group now.
     fn ceiling(&self) -> Level {
-        match &self.source {
-            LevelSource::Offers { hold } => hold.unwrap_or(Level::HIGHEST).min(Level::HIGHEST),
+        let wanted = match &self.source {
+            LevelSource::Offers { hold } => hold.unwrap_or(Level::HIGHEST),
             LevelSource::FirstGroup { level, .. } => level.get(),
-        }
+        };
+        wanted.clamp(self.known.oldest_served, Level::HIGHEST)
     }
 
     /// Whether the store has never executed a client's write.
@@ -244,7 +236,9 @@ impl LevelManager {
             if self.level.get() >= Level::HIGHEST {
                 break;
             }
-            if leads {
+            if leads && !self.is_served() {
+                self.raise(self.known.oldest_served, replicated);
+            } else if leads {
                 self.lead_round(term, was_empty && first_leader == Some(self.me), replicated);
             } else if leader.is_some() {
                 let reports = self.ask_members(replicated.raft());
@@ -298,20 +292,22 @@ impl LevelManager {
             round.decide(leads_in, &status.configuration, self.level.get(), began.elapsed());
         self.state.lock().proposed = raise.unwrap_or(Level::ONE);
         if let Some(level) = raise {
-            let deadline = Instant::now() + WAIT_MAX;
-            match replicated.submit_until(&Request::raise_level(level), deadline) {
-                Ok(_) => {
-                    log::info!(target: "CONF", "raised the feature level to {level}");
-                }
-                Err(error) => {
-                    log::debug!(target: "CLNT", "S{} could not raise the feature level to {level}: {error}", self.me);
-                }
-            }
+            self.raise(level, replicated);
         }
 
         let mut state = self.state.lock();
         state.reports = Some(reports);
         state.rounds_led = state.rounds_led.saturating_add(1);
+    }
+
+    /// Appends the entry that raises the group to `level`, and waits briefly until it is applied.
+    fn raise(&self, level: Level, replicated: &Replicated<KvMachine>) {
+        match replicated.submit_until(&Request::raise_level(level), Instant::now() + WAIT_MAX) {
+            Ok(_) => log::info!(target: "CONF", "raised the feature level to {level}"),
+            Err(error) => {
+                log::debug!(target: "CLNT", "S{} could not raise the feature level to {level}: {error}", self.me);
+            }
+        }
     }
 
     /// Asks all members at once, and waits for their answers.

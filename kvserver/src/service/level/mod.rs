@@ -1,7 +1,13 @@
 //! How the members of a group agree on a feature [`Level`](oarlock_keyspace::Level) during a rolling upgrade.
 //!
-//! Each node *offers* a level: the highest that its build supports, or a lower one if the operator has pinned it (a
-//! *hold*). Every node is a member of the first group (group 1). While that group is below the highest level, its
+//! A leader executes no request below the oldest level that its build serves. If the group is new, or was written by an
+//! earlier release, the leader first raises it to that level. It asks no member for this, because every build that may
+//! run beside it knows the level.
+//!
+//! Higher levels need agreement. Each node *offers* a level: the highest that its build supports, or a lower one if the
+//! operator has pinned it (a *hold*).
+//!
+//! Every node is a member of the first group (group 1). While that group is below the highest level, its
 //! leader asks all voters and learners for their offers once per second. If all of them reply to the same poll (a
 //! *round*), the leader appends an entry that raises the group to the lowest offer.
 //!
@@ -17,7 +23,7 @@
 //! | module | job |
 //! |---|---|
 //! | `report` | asks a member for its offer |
-//! | `known` | the highest level that a node knows its group to have, which decides how it encodes requests |
+//! | `known` | the highest level that a node knows its group to have |
 //! | `round` | decides whether the leader may raise the level, without clock, lock or I/O |
 //! | `manager` | the thread that runs the rounds |
 

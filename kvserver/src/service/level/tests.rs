@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::{Answer, Level, Op, OpError};
 use oarlock_labrpc::Network;
 use oarlock_raft::{Change, Cluster, Configuration, Options, PeerId};
-use oarlock_rpc::codec::assert_encoded;
-use oarlock_rpc::{End, Completion, Router, Service, UnknownMethod};
-use oarlock_storage::MemoryPersister;
+use oarlock_rpc::End;
+use oarlock_rpc::codec::{self, assert_encoded};
+use oarlock_storage::{MemoryPersister, Persister as _};
 
 use super::manager::{LevelManager, LevelSource};
-use super::report::{KV_LEVEL, LevelReport};
+use super::report::LevelReport;
 use super::round::LevelRound;
 use crate::server::tests::{append, get, text};
-use crate::server::{KvExtras, KvOptions, KvServer};
+use crate::server::{KvOptions, KvServer};
 use crate::service::clerk::Clerk;
 use crate::service::messages::Request;
 
@@ -41,7 +41,8 @@ fn a_store_in_use_knows_its_own_hold_before_the_first_round() {
     let machine = crate::KvMachine::default();
     machine.gauges().sessions.store(1, std::sync::atomic::Ordering::Relaxed);
     let check = |hold| {
-        LevelManager::new(PeerId(1), LevelSource::Offers { hold }, &machine).check(Level::TWO)
+        LevelManager::new(PeerId(1), LevelSource::Offers { hold }, Level::ONE, &machine)
+            .check(Level::TWO)
     };
     assert!(check(Some(Level::ONE)).is_err());
     assert_eq!(check(None), Ok(()));
@@ -79,8 +80,9 @@ fn excusing_a_member_does_not_override_the_level_that_it_has_offered() {
 /// Nodes of later releases must be able to read a report.
 #[virtual_time::test]
 fn a_report_is_encoded_as_it_always_was() {
-    let mut report = LevelReport::of_first_release();
-    report.hold = Some(Level::TWO);
+    let mut report = LevelReport::new(Some(Level::TWO), Level::ONE);
+    report.version = "0.1.0".to_owned();
+    report.highest = Level::ONE;
     assert_encoded(&report, "0105(7)302e312e3001(3)0102(3)01(3)");
 }
 
@@ -88,22 +90,11 @@ fn a_report_is_encoded_as_it_always_was() {
 #[derive(Clone, Copy, PartialEq)]
 enum Build {
     New,
+    /// Holds level 1, and serves at that level.
     Holding,
-    /// Like release 0.1.0: the node never raises the feature level, and does not know the RPC `Kv.Level`.
-    Old,
+    /// Asks to hold level 1, but serves only at [`Level::OLDEST_SERVED`] and above.
+    Current,
     Down,
-}
-
-/// The services of a node, except for the RPC `Kv.Level`.
-struct WithoutLevels(Router);
-
-impl Service for WithoutLevels {
-    fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
-        if method == KV_LEVEL.name {
-            return Ok(());
-        }
-        self.0.handle(method, args, reply)
-    }
 }
 
 /// Nodes that are numbered from 1. Only node 1 campaigns.
@@ -148,17 +139,18 @@ impl Nodes {
         let timeout_max = if id == 1 { Duration::from_millis(350) } else { 100_000 * WAIT_TIMEOUT };
         let election_timeout = Duration::from_millis(300)..=timeout_max;
         let raft = Options { election_timeout, seed: 1, ..Options::default() };
-        let options = KvOptions { raft, request_timeout: WAIT_TIMEOUT, ..KvOptions::default() };
-        let hold_level = (build != Build::New).then_some(Level::ONE);
-        let extras = KvExtras { hold_level, ..KvExtras::default() };
+        let options = KvOptions {
+            raft,
+            request_timeout: WAIT_TIMEOUT,
+            hold_level: (build != Build::New).then_some(Level::ONE),
+            oldest_served: if build == Build::Current { Level::OLDEST_SERVED } else { Level::ONE },
+            ..KvOptions::default()
+        };
 
         self.persisters[id - 1] = self.persisters[id - 1].copy();
         let persister = Box::new(self.persisters[id - 1].clone());
-        let server = KvServer::open_with(me, cluster, persister, options, extras).unwrap();
-        match build {
-            Build::Old => self.network.add_server(id, Arc::new(WithoutLevels(server.services()))),
-            _ => self.network.add_server(id, Arc::new(server.services())),
-        }
+        let server = KvServer::open(me, cluster, persister, options).unwrap();
+        self.network.add_server(id, Arc::new(server.services()));
         self.servers[id - 1] = Some(server);
     }
 
@@ -209,10 +201,10 @@ fn the_first_request_to_a_new_store_is_executed_at_the_highest_level() {
 }
 
 #[virtual_time::test]
-fn the_level_rises_only_when_no_member_is_old_holding_or_down() {
-    let mut nodes = Nodes::start(&[Build::New, Build::New, Build::Old]);
+fn the_level_rises_only_when_no_member_is_holding_or_down() {
+    let mut nodes = Nodes::start(&[Build::New, Build::New, Build::Holding]);
     assert_eq!(nodes.level_of_a_write(), Level::ONE);
-    nodes.wait_for_refusal("level 1, not yet at 2: node 3 runs version 0.1.0 (upgrade it");
+    nodes.wait_for_refusal("level 1, not yet at 2: node 3 holds level 1");
 
     // Node 2 has offered level 2 in earlier rounds, which must not count.
     nodes.restart(2, Build::Down);
@@ -228,15 +220,22 @@ fn the_level_rises_only_when_no_member_is_old_holding_or_down() {
 }
 
 #[virtual_time::test]
-fn a_fresh_check_does_not_blame_a_member_that_has_started_since_the_last_round() {
-    let mut nodes = Nodes::start(&[Build::Holding, Build::New, Build::New]);
+fn a_store_of_a_lower_level_rises_before_its_first_request_even_if_a_member_is_down() {
+    let mut nodes = Nodes::start(&[Build::Holding; 3]);
     assert_eq!(nodes.level_of_a_write(), Level::ONE);
-    nodes.restart(3, Build::Down);
-    nodes.wait_for_refusal("node 3 does not answer");
+    (1..=3).for_each(|id| nodes.restart(id, Build::Down));
+    nodes.restart(2, Build::Current);
+    nodes.restart(1, Build::Current);
 
-    nodes.restart(3, Build::New);
-    let refusal = nodes.node(1).check_level_afresh(Level::TWO).unwrap_err();
-    assert!(refusal.contains("node 1 holds level 1") && !refusal.contains("node 3"), "{refusal}");
+    // A clerk does not know the level, so only the leader can delay its request.
+    Clerk::new(vec![nodes.end_to(1)]).append("k", "y");
+    let entries = nodes.persisters[0].copy().load().entries;
+    let requests = entries.iter().filter_map(|it| codec::decode::<Request>(&it.data).ok());
+    let ops: Vec<Op> = requests.flat_map(|request| request.ops).collect();
+    let position = |op: &Op| ops.iter().position(|it| it == op).unwrap();
+    let raise = Request::raise_level(Level::OLDEST_SERVED).ops;
+    assert!(position(&raise[0]) < position(&append("k", "y")[0]), "{ops:?}");
+    assert_eq!(text(&nodes.node(2).client().execute(get("k")).unwrap()[0]), "xy");
 }
 
 #[virtual_time::test]

@@ -8,9 +8,6 @@ use std::time::Duration;
 use oarlock_keyspace::{Condition, Expiry, Watched};
 use oarlock_rpc::codec::assert_encoded;
 
-use oarlock_keyspace::LoginCheck;
-use oarlock_keyspace::users::User;
-
 use super::*;
 use crate::{KvMachine, NodeClock, Now};
 
@@ -93,7 +90,7 @@ fn encoding_of_reads_is_stable() {
         Op::Scan { cursor: 7, count: 10, pattern: Some(key.clone()) },
         Op::Keys { pattern: key },
     ];
-    let forwarded = Some(Vouch { peer: PeerId(2), term: 3, applied: 300 });
+    let forwarded = Some(Forwarded { reserved: (2, 3), assumed_level: 300 });
     assert_encoded(
         &KvCall { forwarded, request: request(ops) },
         "010102(7)03(7)2c01(6)2c01(6)ffffffffffffffff05(7)04(7)07(11)01(7)6b01(3)01(7)01(7)6b02(3)01(7)6b03(3)01(7)01(7)6b04(3)05(3)07(7)0a(7)0101(7)6b06(3)01(7)6b",
@@ -136,7 +133,6 @@ fn encoding_of_replies_is_stable() {
         (KvReply::TooLarge, "0106(3)"),
         (KvReply::Stopped { may_have_taken_effect: true }, "0107(3)01"),
         (KvReply::NoSpace, "0108(3)"),
-        (KvReply::ReadThere, "0109(3)"),
     ];
     for (reply, expected) in others {
         assert_encoded(&reply, expected);
@@ -251,49 +247,16 @@ fn all_short_requests() -> Vec<Request> {
 }
 
 #[test]
-fn a_forwarded_request_omits_unsupported_metadata_and_then_names_its_assumed_level() {
-    let caller = User::with_all_rights("app").as_caller(7, LoginCheck::None);
-    let callers = Callers::of(1, caller);
-    let list = [put(), Op::Batch(batch()), Op::Callers(callers.clone())];
-    let whole = ServiceRequest::new(Action::Execute(vec![put()]), Some(batch()));
-    let whole = whole.on_behalf_of(Some(callers));
-
-    for (level, len, named) in
-        [(Level::ONE, 1, true), (Level::TWO, 2, true), (Level::THREE, 3, false)]
-    {
-        let call: KvCall = codec::decode(&whole.encode_forwarded(level).unwrap()).unwrap();
-        assert_eq!(call.request.ops, list[..len]);
-        assert_eq!(call.cut_down_for(), named.then_some(level));
-
-        // A clerk may put metadata anywhere in its list, and a member at a lower level could not decode that in the
-        // log.
-        let mut stray = ServiceRequest::from(request([&list[..], &list].concat()));
-        assert_eq!(stray.fits(level), !named);
-        stray.cut_down_for(level);
-        assert_eq!(Request::from(stray).ops, [&list[..len], &list[..len]].concat());
-    }
-    assert_eq!(ServiceRequest::from(Request::from(whole.clone())), whole);
-}
-
-#[test]
 fn every_list_of_operations_round_trips_through_a_service_request() {
     for request in all_short_requests() {
-        let call = KvCall {
-            forwarded: Some(Vouch { peer: PeerId(0), term: 0, applied: 0 }),
-            request: request.clone(),
-        };
+        let call = KvCall { forwarded: Some(Forwarded::default()), request: request.clone() };
         let client_request = ServiceRequest::from(request.clone());
-        assert_eq!(
-            client_request.encode_forwarded(Level::HIGHEST),
-            codec::encode(&call),
-            "{request:?}"
-        );
+        assert_eq!(client_request.encode_forwarded(), codec::encode(&call), "{request:?}");
         assert_eq!(client_request.is_read(), call.is_read(), "{request:?}");
         assert_eq!(client_request.list_len(), request.ops.len(), "{request:?}");
 
         for in_memory in [client_request, ServiceRequest::from_entry(request.clone())] {
             assert_eq!(in_memory.encode(), codec::encode(&request), "{request:?}");
-            assert_eq!(in_memory.predecessor(), request.behind());
             assert_eq!(Request::from(in_memory), request);
         }
     }

@@ -3,14 +3,13 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use oarlock_keyspace::users::User;
-use oarlock_keyspace::{Answer, Answers, Batch, Callers, Level, LoginCheck, Op, OpError, Protocol};
-use oarlock_rpc::{Completion, Service as _, codec};
+use oarlock_keyspace::{Answers, Batch, Level, Op};
+use oarlock_rpc::{Completion, codec};
 
-use crate::KvServer;
-use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
+use crate::server::tests::{Cluster, append, get, steady, text};
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply, Request};
-use crate::service::request::{Action, RequestOutcome, Scheduling, ServiceRequest};
+use crate::service::request::{Action, RequestOutcome, ServiceRequest};
+use crate::{ClientId, KvServer};
 
 const LONG: Duration = Duration::from_secs(10);
 
@@ -34,16 +33,6 @@ fn a_clerk_that_asks_a_follower_gets_the_leaders_answer() {
     assert_eq!(text(&answers[0]), "v");
 }
 
-/// Only servers of earlier releases send this reply, and only for reads.
-#[virtual_time::test]
-fn write_answered_with_read_there_is_sent_again() {
-    let cluster = steady_cluster();
-    let client = disturbed_client(&cluster, |_, _, _, done| {
-        done.complete(Some(codec::encode(&KvReply::ReadThere).unwrap()));
-    });
-    assert_eq!(client.execute(append("k", "w")).unwrap()[0], Answer::Integer(2));
-}
-
 #[virtual_time::test]
 fn read_at_any_node_sees_each_write_that_any_node_has_answered() {
     let cluster = steady_cluster();
@@ -59,67 +48,26 @@ fn read_at_any_node_sees_each_write_that_any_node_has_answered() {
     }
 }
 
-/// Returns a cluster with changed settings, whose leader has committed the raise to level 3 but has not applied it. The
-/// leader's applier is blocked before that entry, as it would be during the replay of a long log. Dropping the returned
-/// `Sender` unblocks it.
-fn cluster_before_its_raise() -> (Cluster, mpsc::Sender<()>) {
-    let cluster = Cluster::start_holding(Some(Level::TWO), 3, steady());
+/// A node of release 0.5.0 sends such a call while its replica has applied no entry.
+#[virtual_time::test]
+fn a_call_whose_metadata_was_omitted_is_not_executed_and_gets_the_level() {
+    let cluster = steady_cluster();
     let leader = &cluster.servers[cluster.leader()];
-    leader.client().execute(append("k", "v")).unwrap();
-    let words = ["config", "set", "maxmemory", "1gb"].map(Into::into).into();
-    let set = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
-    leader.client().execute(vec![set]).unwrap();
+    let request =
+        Request { client: ClientId::random(0), seq: 1, acked_below: 1, ops: append("k", "w") };
+    let assumes_level_one = Some((0_u64, 0_u64, 1_u64));
+    let call = codec::encode_as::<KvCall>(&(assumes_level_one, request)).unwrap();
+    let end = cluster.end("lagging node", cluster.leader());
 
-    let (release, released) = mpsc::channel::<()>();
-    let (stopping, stopped) = mpsc::channel();
-    let replicated = leader.replicated();
-    replicated.read_with(move |_| {
-        stopping.send(()).unwrap();
-        _ = released.recv();
-    });
-    stopped.recv_timeout(LONG).unwrap();
-    replicated.submit_with(&Request::raise_level(Level::THREE), drop);
-    while replicated.status().commit_index < replicated.status().last_index {
-        std::thread::yield_now();
-    }
-    (cluster, release)
-}
-
-fn request_by_deleted_user(ops: Vec<Op>) -> ServiceRequest {
-    let deleted = User::with_all_rights("app").as_caller(0, LoginCheck::None);
-    ServiceRequest::new(Action::Execute(ops), None).on_behalf_of(Some(Callers::of(1, deleted)))
-}
-
-#[virtual_time::test]
-fn a_leader_with_an_unapplied_level_raise_keeps_the_caller_metadata_of_a_write() {
-    let (cluster, release) = cluster_before_its_raise();
-    let (sender, outcome) = mpsc::channel();
-    let client = cluster.servers[cluster.leader()].client();
-    client.submit(request_by_deleted_user(append("k", "w")), move |it| _ = sender.send(it));
-    drop(release);
-
-    let denied = RequestOutcome::Answered(vec![Answer::Error(OpError::LoginIsGone)].into());
-    assert_eq!(outcome.recv_timeout(LONG).unwrap().unwrap(), denied);
-}
-
-#[virtual_time::test]
-fn a_leader_with_an_unapplied_level_raise_serves_no_call_whose_metadata_was_removed() {
-    let (cluster, release) = cluster_before_its_raise();
-    let call = request_by_deleted_user(get("k")).encode_forwarded(Level::TWO).unwrap();
-    let (sender, replies) = mpsc::channel();
-    let reply = Completion::new(move |reply: Option<Vec<u8>>| sender.send(reply).unwrap());
-    cluster.servers[cluster.leader()].services().handle(KV_REQUEST.name, &call, reply).unwrap();
-    drop(release);
-
-    let reply: KvReply = codec::decode(&replies.recv_timeout(LONG).unwrap().unwrap()).unwrap();
-    assert_eq!(reply.higher_level(), Some(Level::THREE), "{reply:?}");
+    let reply: KvReply = codec::decode(&end.call(KV_REQUEST, call).wait().unwrap()).unwrap();
+    assert_eq!(reply, KvReply::Answers(RequestOutcome::LevelIsHigher(Level::HIGHEST).into()));
+    assert_eq!(text(&leader.client().execute(get("k")).unwrap()[0]), "v");
 }
 
 #[virtual_time::test]
 fn an_ordinary_request_overtakes_requests_that_wait_for_the_slow_command_slot() {
     let cluster = steady_cluster();
     let leader = &cluster.servers[cluster.leader()];
-    leader.replicated().submit(&Request::raise_level(Level::HIGHEST)).unwrap().unwrap();
 
     // The applier stands still until all requests have arrived, as it does during a long script.
     let (release, released) = mpsc::channel::<()>();
@@ -132,7 +80,9 @@ fn an_ordinary_request_overtakes_requests_that_wait_for_the_slow_command_slot() 
         batch.push(1, false);
         let sender = sender.clone();
         let done = move |result: Result<_, _>| sender.send((name, result.is_ok())).unwrap();
-        leader.client().execute_shared(vec![Op::Index], batch, done);
+        leader
+            .client()
+            .submit(ServiceRequest::new(Action::Execute(vec![Op::Index]), Some(batch)), done);
     }
     drop(release);
 
@@ -149,7 +99,6 @@ fn long_ops() -> Vec<Op> {
 fn slow_requests_without_a_batch_use_the_slow_command_slot_and_take_effect_once() {
     let cluster = steady_cluster();
     let leader = &cluster.servers[cluster.leader()];
-    leader.replicated().submit(&Request::raise_level(Level::HIGHEST)).unwrap().unwrap();
 
     let (release, released) = mpsc::channel::<()>();
     leader.replicated().read_with(move |_| _ = released.recv());
@@ -167,17 +116,4 @@ fn slow_requests_without_a_batch_use_the_slow_command_slot_and_take_effect_once(
     assert_eq!(lengths, [2, 111, 111]);
     let read = leader.client().execute([get("k"), long_ops()].concat()).unwrap();
     assert_eq!(text(&read[0]), "vpab");
-}
-
-#[virtual_time::test]
-fn scripts_use_the_slow_command_slot_at_a_level_without_fast_attempts() {
-    let words = vec!["EVAL".into(), "return 1".into(), "0".into()];
-    let script = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
-    let scheduling = |ops| {
-        let request = ServiceRequest::new(Action::Execute(ops), None);
-        [Level::ONE, Level::TWO].map(|level| request.scheduling(level))
-    };
-    assert_eq!(scheduling(vec![script]), [Scheduling::Slot, Scheduling::FastAttempt]);
-    assert_eq!(scheduling(get("k")), [Scheduling::AtOnce; 2]);
-    assert_eq!(scheduling(Action::AskReadIndex.into_ops()), [Scheduling::AtOnce; 2]);
 }

@@ -84,7 +84,13 @@ fn a_short_write_that_has_timed_out_still_waits_for_only_one_slow_command() {
         let execute = |name, is_slow| {
             let sender = sender.clone();
             let done = move |result: Result<_, _>| sender.send((name, result.is_ok())).unwrap();
-            leader.client().execute_shared(append(name, "x"), batch(is_slow), done);
+            leader.client().submit(
+                ServiceRequest::new(
+                    crate::sharding::Action::Execute(append(name, "x")),
+                    Some(batch(is_slow)),
+                ),
+                done,
+            );
         };
         execute("first slow", true);
         execute("short", false);

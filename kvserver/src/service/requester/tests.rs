@@ -1,4 +1,4 @@
-//! The requests of a node whose own state is at a lower level than the store.
+//! The requests of a node that does not know the feature level of the store.
 
 use oarlock_keyspace::{Answer, Bytes, Level, Protocol};
 use oarlock_rpc::promise;
@@ -7,12 +7,12 @@ use super::*;
 use crate::server::tests::{Cluster, steady};
 
 #[virtual_time::test]
-fn a_node_that_has_applied_no_entry_learns_the_level_from_the_leader_before_it_pops() {
+fn a_node_sends_no_request_until_it_knows_that_the_store_has_a_served_level() {
     let cluster = Cluster::new(3, steady());
     let follower = cluster.servers[cluster.a_follower()].client();
     follower.command(["RPUSH", "jobs", "job"]).unwrap();
 
-    let level = KnownLevel::new(Arc::default());
+    let level = KnownLevel::new(Arc::default(), Level::OLDEST_SERVED);
     let leader_cache = Arc::new(LeaderCache::for_member(Arc::clone(&follower.node)));
     let timeout = Duration::from_secs(20);
     let requester = Requester::start(
@@ -23,7 +23,7 @@ fn a_node_that_has_applied_no_entry_learns_the_level_from_the_leader_before_it_p
         timeout,
     )
     .unwrap();
-    assert_eq!(level.get(), Level::ONE);
+    level.hear(Level::FOUR);
 
     let mut batch = Batch::default();
     batch.notes_deliveries = true;
@@ -32,8 +32,10 @@ fn a_node_that_has_applied_no_entry_learns_the_level_from_the_leader_before_it_p
     let pop = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
     let (promise, result) = promise();
     requester.attempts.execute(vec![pop], Some(batch), |result| promise.keep(result));
+    crossbeam_channel::after(timeout / 4).recv().unwrap();
+    assert_eq!(follower.command(["LLEN", "jobs"]), Ok(crate::command::Value::Integer(1)));
 
+    level.hear(Level::OLDEST_SERVED);
     let answers = result.wait().unwrap().unwrap();
     assert!(matches!(*answers, [Answer::Delivered(_)]), "{answers:?}");
-    assert_eq!(level.get(), Level::HIGHEST);
 }

@@ -67,8 +67,3 @@ pub(crate) fn replay(level: Level) -> u32 {
     assert!(missed.is_empty(), "the log has no event {missed:?}");
     transcript.digest()
 }
-
-#[test]
-fn messages_and_wake_ups_replay_as_released() {
-    assert_eq!(replay(Level::THREE), 0xc53d_bb46, "seed {SEED}");
-}

@@ -59,11 +59,6 @@ pub(crate) const FAMILIES: [Family; 20] = [
     family("publish", 100, &[PUBLISH]),
 ];
 
-fn replay(name: &str) -> u32 {
-    let family = FAMILIES.iter().find(|family| family.name == name).unwrap();
-    replay_at(Level::THREE, family)
-}
-
 /// Applies the log of `family`, and returns its digest.
 pub(crate) fn replay_at(level: Level, family: &Family) -> u32 {
     let mut scene = Scene::seeded(level, SEED, family.vocabulary);
@@ -161,106 +156,6 @@ fn every_command_of_level_three_is_in_a_family() {
         missing.is_empty(),
         "no family has {missing:?}; a new command needs a level above 3 in its row"
     );
-}
-
-#[test]
-fn commands_of_strings_replay_as_released() {
-    assert_eq!(replay("strings"), 0xe0e7_0c77, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_bits_replay_as_released() {
-    assert_eq!(replay("bits"), 0xed9c_b492, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_keys_replay_as_released() {
-    assert_eq!(replay("keys"), 0xf001_23a5, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_databases_replay_as_released() {
-    assert_eq!(replay("databases"), 0x5cb7_90d2, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_lists_replay_as_released() {
-    assert_eq!(replay("lists"), 0x51ab_30fa, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_hashes_replay_as_released() {
-    assert_eq!(replay("hashes"), 0x162e_c6ff, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_field_expiry_replay_as_released() {
-    assert_eq!(replay("field expiry"), 0xa15e_448e, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_sets_replay_as_released() {
-    assert_eq!(replay("sets"), 0x08fc_32b2, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_sorted_sets_replay_as_released() {
-    assert_eq!(replay("sorted sets"), 0x8544_ce18, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_geo_replay_as_released() {
-    assert_eq!(replay("geo"), 0xa6bf_522e, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_streams_replay_as_released() {
-    assert_eq!(replay("streams"), 0xcaf5_9697, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_consumer_groups_replay_as_released() {
-    assert_eq!(replay("consumer groups"), 0xd0eb_e0f8, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_hyperloglog_replay_as_released() {
-    assert_eq!(replay("hyperloglog"), 0xa410_83e3, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_sort_replay_as_released() {
-    assert_eq!(replay("sort"), 0xee95_e76c, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_dump_and_restore_replay_as_released() {
-    assert_eq!(replay("dump and restore"), 0xfa4f_b5e2, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_scripts_replay_as_released() {
-    assert_eq!(replay("scripts"), 0xe6c7_a1b5, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_functions_replay_as_released() {
-    assert_eq!(replay("functions"), 0xcc00_c840, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_settings_replay_as_released() {
-    assert_eq!(replay("settings"), 0x3ea1_39b7, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_users_replay_as_released() {
-    assert_eq!(replay("users"), 0x669b_a89c, "seed {SEED}");
-}
-
-#[test]
-fn commands_of_publish_replay_as_released() {
-    assert_eq!(replay("publish"), 0xa63d_1b1d, "seed {SEED}");
 }
 
 #[test]

@@ -49,7 +49,7 @@ const STEPS_AT_LEVEL_TWO: usize = 400;
 const STEPS_AT_LAST_LEVEL: usize = 3000;
 
 /// Applies the log of `seed`. A second replica, which never restarts, must keep the same digest.
-pub(crate) fn replay(level: Level, machine: fn() -> KvMachine, seed: u64) -> Store {
+fn replay(level: Level, machine: fn() -> KvMachine, seed: u64) -> Store {
     let mut store = Store::new(machine(), Some(Twin::new(machine())));
     let mut clients = Clients::new(seed, VOCABULARY);
     (0..STEPS_AT_LEVEL_ONE).for_each(|_| clients.step(&mut store));
@@ -129,9 +129,8 @@ fn prolong_or_reset(clients: &mut Clients, store: &mut Store) {
     }
 }
 
-#[test]
-fn all_kinds_of_entries_of_one_group_replay_as_released() {
-    let store = replay(Level::THREE, KvMachine::default, 13);
+pub(crate) fn digest_in_one_group(level: Level) -> u32 {
+    let store = replay(level, KvMachine::default, 13);
 
     // A snapshot with garbage is covered by the tests in `full_store` instead.
     store.marks.assert_all_reached_except(&[
@@ -139,12 +138,11 @@ fn all_kinds_of_entries_of_one_group_replay_as_released() {
         Mark::SnapshotWithGarbage,
         Mark::CrossSlot,
     ]);
-    assert_eq!(store.digest(), 0x765e_91cc, "seed 13");
+    store.digest()
 }
 
-#[test]
-fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
-    let store = replay(Level::THREE, one_of_several, 14);
+pub(crate) fn digest_in_one_of_several_groups(level: Level) -> u32 {
+    let store = replay(level, one_of_several, 14);
 
     // In a sharded store, these commands bypass the session table, so none is recognised as a duplicate. The rarest
     // cases are covered by the unsharded log.
@@ -155,5 +153,5 @@ fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
         Mark::Forgotten,
         Mark::TransactionOverLimit,
     ]);
-    assert_eq!(store.digest(), 0xd44c_0e0d, "seed 14");
+    store.digest()
 }

@@ -37,7 +37,7 @@ pub struct EndOptions {
     /// encrypted. Default: none.
     pub secret: Option<Secret>,
     /// The user and the password that a client gives. Without `tls` or `secret` they travel in
-    /// plaintext. A listener of an earlier release ignores them. Default: none.
+    /// plaintext. Default: none.
     pub credentials: Option<Credentials>,
     /// If set, the connections use TLS. It excludes `secret`. Default: none.
     pub tls: Option<Arc<dyn TlsConnector>>,
@@ -120,18 +120,8 @@ impl EndOptions {
 
     pub(crate) fn hello(&self, lane: Lane) -> Hello {
         let Self { initiator, listener_id, role, gateway_details, .. } = *self;
-        let is_gateway = gateway_details.is_some();
         let credentials = self.credentials.clone();
-        Hello {
-            initiator,
-            listener_id,
-            lane,
-            role,
-            knows_denials: true,
-            is_gateway,
-            credentials,
-            gateway_details,
-        }
+        Hello { initiator, listener_id, lane, role, credentials, gateway_details }
     }
 
     /// Returns an error message if no connection attempt with these options can succeed.

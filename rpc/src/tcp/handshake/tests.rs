@@ -11,8 +11,6 @@ fn hello(role: Role, cluster_id: u64, listener_id: u64) -> Hello {
         listener_id,
         lane: Lane::Bulk,
         role,
-        knows_denials: false,
-        is_gateway: false,
         gateway_details: None,
         credentials: None,
     }
@@ -61,7 +59,10 @@ fn a_peer_must_name_its_cluster_and_its_listener_and_a_client_need_not() {
     assert!(hello(Role::Peer, 7, 0).check(ME).is_err());
     assert_eq!(hello(Role::Client, 0, 0).check(ME), Ok(()));
     assert_eq!(hello(Role::Client, 8, 0).check(ME), other_cluster(None));
-    let gateway = Hello { is_gateway: true, ..hello(Role::Client, 8, 2) };
+    let gateway = Hello {
+        gateway_details: Some(GatewayDetails { id: 1, reply_bytes_max: 2 }),
+        ..hello(Role::Client, 8, 2)
+    };
     assert_eq!(gateway.check(ME), Err(Refusal::GatewayOfOtherCluster { expected: 7, found: 8 }));
     assert_eq!(hello(Role::Client, 0, 3).check(ME), other_node);
 }
@@ -85,7 +86,7 @@ fn an_answer_has_the_documented_bytes() {
 fn credentials_follow_the_body_that_every_listener_knows() {
     let plain = hello(Role::Client, 7, 2);
     let credentials = Some(Credentials::new("al", "pw"));
-    let full = Hello { knows_denials: true, credentials, ..plain.clone() };
+    let full = Hello { credentials, ..plain.clone() };
     let body = full.encode(1, 1)[10..].to_vec();
     assert_eq!(body[26..], *b"\x03\x02al\x02\0pw");
     assert_eq!(Hello::decode(&body), Ok(full));

@@ -39,12 +39,8 @@ impl Shared {
         let service = match (hello.role, &self.gate) {
             (Role::Client, Some(gate)) => {
                 let credentials = hello.credentials.clone();
-                let caller = Caller {
-                    credentials,
-                    is_gateway: hello.is_gateway,
-                    gateway_details: hello.gateway_details,
-                    ..caller
-                };
+                let caller =
+                    Caller { credentials, gateway_details: hello.gateway_details, ..caller };
                 return gate(&caller).map_err(|denial| Refusal::Denied(denial.to_string()));
             }
             (Role::Client, None) => &self.options.client_service,
@@ -85,7 +81,7 @@ pub(crate) fn serve(shared: &Shared, id: u64, stream: Stream, remote: SocketAddr
 
     let hello = &hello;
     log::debug!(target: "NETW", "{} connected", Initiator(remote, hello));
-    let watch = (hello.role == Role::Peer || hello.is_gateway).then_some(&watch);
+    let watch = (hello.role == Role::Peer || hello.gateway_details.is_some()).then_some(&watch);
     let end = serve_requests(shared, parts, &admission, remote, hello, watch);
 
     let by_remote = matches!(end, ReadError::Closed | ReadError::Io(_));
@@ -203,7 +199,7 @@ fn serve_requests(
             }
         }
 
-        let slot = reply_slot(&out, call_id, hello.knows_denials).with_peer(peer);
+        let slot = reply_slot(&out, call_id, hello.role).with_peer(peer);
         if let Err(unknown) = service.handle(method, args, slot)
             && !std::mem::replace(&mut unknown_logged, true)
         {
@@ -222,10 +218,10 @@ fn log_silence(initiator: &Initiator<'_>, silence_max: Duration) {
 }
 
 /// The slot for the reply to one call. It does not keep the connection open.
-fn reply_slot(out: &Arc<Outgoing>, call_id: u64, knows_denials: bool) -> Completion {
+fn reply_slot(out: &Arc<Outgoing>, call_id: u64, role: Role) -> Completion {
     let out = Arc::downgrade(out);
     Completion::with_denial(move |verdict| match verdict {
-        Err(denial) if knows_denials => deny(&out, call_id, &denial),
+        Err(denial) if role == Role::Client => deny(&out, call_id, &denial),
         verdict => reply(&out, call_id, verdict.unwrap_or_default()),
     })
 }

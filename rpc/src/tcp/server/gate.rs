@@ -28,10 +28,7 @@ pub struct Caller {
     pub is_local: bool,
     /// The client's address.
     pub address: SocketAddr,
-    /// Whether the client says that it is a gateway.
-    #[doc(hidden)]
-    pub is_gateway: bool,
-    /// The additional fields in a gateway's hello.
+    /// Set if the client says that it is a gateway.
     #[doc(hidden)]
     pub gateway_details: Option<GatewayDetails>,
 }
@@ -43,14 +40,7 @@ impl Caller {
         let is_local = address.ip().to_canonical().is_loopback()
             || stream.socket().local_addr().is_ok_and(|local| local.ip() == address.ip());
         let certificate_name = stream.certificate_name();
-        Self {
-            credentials: None,
-            certificate_name,
-            is_local,
-            address,
-            is_gateway: false,
-            gateway_details: None,
-        }
+        Self { credentials: None, certificate_name, is_local, address, gateway_details: None }
     }
 }
 

@@ -343,7 +343,12 @@ fn garbage_from_the_server_ends_the_calls() {
 fn a_handler_that_panics_closes_its_connection_alone() {
     struct Panics(TestService);
     impl Service for Panics {
-        fn handle(&self, method: &str, args: &[u8], reply: Completion) -> Result<(), UnknownMethod> {
+        fn handle(
+            &self,
+            method: &str,
+            args: &[u8],
+            reply: Completion,
+        ) -> Result<(), UnknownMethod> {
             assert!(args != b"panic", "as the test asked");
             self.0.handle(method, args, reply)
         }

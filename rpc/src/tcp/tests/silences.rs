@@ -5,7 +5,6 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener};
 use std::thread::sleep;
 
-use super::faults::shake_hands;
 use super::*;
 use crate::Lane;
 use crate::tcp::frame;
@@ -191,18 +190,6 @@ fn a_frame_that_arrives_slowly_gets_receipts_and_is_handled() {
         peer.read_exact(&mut next).unwrap();
     }
     assert_eq!(next, reply(1));
-}
-
-/// The listener answers as an earlier release does.
-#[virtual_time::test]
-fn an_idle_peer_keeps_pinging_a_listener_that_lacks_the_method() {
-    let watchful = Watchful::new();
-    let _end = watchful.end();
-    let mut stream = shake_hands(&watchful.listener);
-    for _ in 0..3 {
-        expect(&mut stream, &[ping(&[])]);
-        stream.write_all(&frame::no_reply(PING_ID)).unwrap();
-    }
 }
 
 #[virtual_time::test]

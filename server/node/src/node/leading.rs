@@ -8,7 +8,7 @@ use oarlock_raft::{
     StateMachine, SubmitError, Term,
 };
 use oarlock_rpc::codec::{self, CodecError, Wire};
-use oarlock_rpc::{Method, Completion, Service, UnknownMethod};
+use oarlock_rpc::{Completion, Method, Service, UnknownMethod};
 use oarlock_sync::threads::Thread;
 use serde::{Deserialize, Serialize};
 

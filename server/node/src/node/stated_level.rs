@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use oarlock_rpc::{Method, Completion, Service, UnknownMethod};
+use oarlock_rpc::{Completion, Method, Service, UnknownMethod};
 
 /// Replies with the node's level, as four bytes in little-endian order.
 pub(super) const STATED_LEVEL: Method = Method::urgent("Level.Stated");

@@ -265,7 +265,7 @@ impl Inventory {
                 None => lowest.is_none() && object.time + CLOCK_MARGIN < Duration::from_secs(began),
             };
             // Delete the receipts first, because a receipt without its object looks like a loss. They are listed
-            // separately, because nodes of earlier releases delete log objects and leave their receipts.
+            // separately, because a bucket may have receipts whose log objects were deleted earlier.
             remove_oldest(&self.cluster.receipts_of(group), is_old)?;
             remove_oldest(&self.cluster.log_of(group), is_old)?;
         }

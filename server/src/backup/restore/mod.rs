@@ -26,11 +26,9 @@
 mod base;
 mod clock_steps;
 mod clock_warnings;
+#[cfg(test)]
+mod digests;
 mod first_node;
-#[cfg(test)]
-mod level_five;
-#[cfg(test)]
-mod level_four;
 #[cfg(test)]
 mod level_three;
 mod replay;

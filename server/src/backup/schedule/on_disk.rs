@@ -202,7 +202,7 @@ impl Destination for OnDisk {
         let has_copy = |it: &ScheduleState| {
             it.archive.contents.as_ref().is_some_and(|it| self.is_recent(it, context))
         };
-        // A node that runs an earlier version never makes a second copy. Once it knows of a backup for the current
+        // A node that has not listed its destination makes no second copy. Once it knows of a backup for the current
         // period, this node must not expect it to make another.
         let is_content = |it: &ScheduleState| {
             it.archive.contents.is_none()

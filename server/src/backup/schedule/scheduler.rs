@@ -161,14 +161,14 @@ impl Scheduler {
         // A bucket that no node has been able to list must not be shown as an empty one.
         let is_known = !own.is_bucket || listing.age_seconds.is_some();
 
-        // Nodes of earlier versions report only the newest backup that they know of.
-        let of_earlier = context
+        // A node that has not listed its destination reports only the newest backup that it knows of.
+        let of_unlisted = context
             .others
             .values()
             .filter(|it| it.archive.contents.is_none())
             .filter_map(|it| it.newest);
         let every = self.policy.every.as_secs();
-        let times = restorable.places.iter().filter_map(|place| place.newest).chain(of_earlier);
+        let times = restorable.places.iter().filter_map(|place| place.newest).chain(of_unlisted);
         let newest = times.filter(|time| *time <= context.now + every).max();
 
         let mut state = self.schedule.state.lock();

@@ -5,7 +5,6 @@
 //! state. Each node inspects its own backup destination, and learns about the other nodes' destinations from their
 //! reports.
 
-use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
 use super::contents::DestinationContents;
@@ -19,17 +18,14 @@ pub(crate) struct ScheduleState {
     /// Why this node's last attempt has failed, if that still matters.
     pub(crate) error: Option<String>,
     pub(crate) activity: Activity,
-    /// The state of the node's archive. It travels in a separate section of the node's report, because earlier versions
-    /// decode this struct's fields by position and do not expect an additional one.
+    /// The state of the node's archive. It travels in a separate section of the node's report.
     #[serde(skip)]
     pub(crate) archive: ArchiveReport,
 }
 
-impl Wire for ScheduleState {}
-
 impl ScheduleState {
-    /// The time of the newest backup in the node's own destination. A node of an earlier version does not report that,
-    /// so the newest backup that it knows of is used instead.
+    /// The time of the newest backup in the node's own destination. Until the node has listed that,
+    /// the newest backup that it knows of is used instead.
     pub(super) fn own_newest(&self) -> Option<u64> {
         self.archive.contents.as_ref().map_or(self.newest, DestinationContents::newest)
     }

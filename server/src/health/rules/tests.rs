@@ -47,7 +47,7 @@ fn status(node: u64, members: &[u64]) -> NodeStatus {
 fn cluster(groups: &[&[u64]]) -> ClusterView {
     let mut view = ClusterView { me: 1, unused_id: 9, ..ClusterView::default() };
     for &node in groups[0] {
-        let mut report = NodeReport { version: Some("0.2.0".to_owned()), ..NodeReport::default() };
+        let mut report = NodeReport { version: Some("0.5.0".to_owned()), ..NodeReport::default() };
         for (group, members) in (1..).zip(groups) {
             report.slots.insert(group, 16384 / groups.len());
             view.trends.entry(group).or_default().due_index = 90;

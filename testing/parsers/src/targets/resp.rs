@@ -3,7 +3,7 @@
 //! The input is one byte that selects the limits, one byte that sets the length of the pieces, and
 //! the stream.
 
-use oarlock_kvserver::resp::{ParseLimits, Parser, ProtocolError, Arguments};
+use oarlock_kvserver::resp::{Arguments, ParseLimits, Parser, ProtocolError};
 
 use crate::input::{choose, joined, resp_array};
 use crate::test_data::{data_dialogues, words_of};

@@ -95,7 +95,6 @@ const ORIGINS: &[(&str, &str)] = &[
     ("SettlesWithdrawnChange", "a migrator's report crosses the withdrawal"),
     ("LaggingRosterRemoves", "a new leader acts on an old copy of what is wanted"),
     ("WantsDroppedIdAgain", "a new replica is taken for the one that was removed"),
-    ("GoesByOwnLevel", "a node that receives its first snapshot loses a popped job"),
     ("WaitersStayBlind", "BRPOP says nil beside jobs at a node with a full disk"),
     ("InvitesWhileStalled", "that node is ready, and names itself as the master"),
     ("ConfirmsAtReset", "a worker is killed with its job in its socket"),

@@ -8,7 +8,6 @@ use super::features::Features;
 /// The features that trigger `mistake`, including the workloads that detect it.
 pub(crate) fn features_for(mistake: It) -> Features {
     let names = match mistake {
-        It::GoesByOwnLevel => "jobs,empty-directory",
         It::WaitersStayBlind => "jobs,full-disk",
         It::InvitesWhileStalled => "probes,full-disk",
         It::ConfirmsAtReset => "jobs",

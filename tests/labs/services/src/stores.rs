@@ -32,8 +32,13 @@ fn start(testbed: &Testbed, origin: &Origin<'_>, maxraftstate: Option<u64>) -> O
         let peers = (0u64..).map(PeerId).zip(ends).collect();
         let mut options = KvOptions::lab(maxraftstate);
         options.raft.seed = seed;
-        let server = KvServer::open(PeerId(me as u64), peers, persister, options)
-            .unwrap_or_else(|error| panic!("S{me} does not start: {error}"));
+        let server = KvServer::open(
+            PeerId(me as u64),
+            oarlock_raft::Cluster::of(PeerId(me as u64), peers),
+            persister,
+            options,
+        )
+        .unwrap_or_else(|error| panic!("S{me} does not start: {error}"));
         let services = Arc::new(server.services()) as Arc<dyn Service>;
         (OarlockServer(server), services)
     })

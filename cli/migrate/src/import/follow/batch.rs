@@ -7,7 +7,7 @@ use std::ops::Range;
 use anyhow::Context as _;
 use oarlock_cli::resp::{Command, Reply};
 use oarlock_keyspace::commands::DATA_COMMANDS;
-use oarlock_keyspace::{Bytes, Level, key_slot};
+use oarlock_keyspace::{Bytes, key_slot};
 
 use crate::import::live::Key;
 use crate::import::target::{Session, passing_error};
@@ -59,7 +59,7 @@ impl Effect {
             // It is unspecified which of several members at the same distance a search selects.
             (b"geosearchstore", [key, ..]) => Self::Stale(vec![(db, key.to_vec())]),
             (b"georadius" | b"georadiusbymember", _) => {
-                Self::Stale(Write::new(words, db, Level::HIGHEST)?.keys.split_off(1))
+                Self::Stale(Write::new(words, db)?.keys.split_off(1))
             }
             _ => Self::Write,
         })
@@ -71,15 +71,15 @@ pub(super) struct Write {
     /// The command's name in the command table.
     name: &'static str,
     pub(super) keys: Vec<Key>,
-    /// The commands that have the effect of this write in the cluster.
-    commands: Vec<Command>,
+    /// The command that has the effect of this write in the cluster.
+    command: Command,
     /// The fields that an `HDEL` removes.
     fields: Vec<Bytes>,
 }
 
 impl Write {
-    /// Translates `words` for a cluster at the feature level `level`. Fails if Oarlock lacks the command.
-    pub(super) fn new(words: &[Bytes], db: u64, level: Level) -> anyhow::Result<Self> {
+    /// Translates `words` for the cluster. Fails if Oarlock lacks the command.
+    pub(super) fn new(words: &[Bytes], db: u64) -> anyhow::Result<Self> {
         let row = DATA_COMMANDS.resolve(words).ok().filter(|row| row.is_supported()).with_context(|| {
             format!(
                 "the source's clients use {}, which Oarlock does not support. Change the clients \
@@ -96,7 +96,7 @@ impl Write {
                 Vec::new()
             },
             keys,
-            commands: translate(row.name, words, level).iter().map(|it| Command::new(it)).collect(),
+            command: Command::new(&as_from_client(row.name, words)),
         })
     }
 
@@ -130,36 +130,8 @@ impl Write {
     }
 }
 
-/// Returns the commands that replay the command `name` in a cluster at the feature level `level`.
-///
-/// Below level 5, `XDELEX` becomes `XDEL`, and `XACKDEL` becomes `XACK` and `XDEL`. The result can differ from the
-/// source's with `DELREF` or `ACKED`, or if an entry is not pending. The later comparison of the key detects that.
-/// Marking the key stale instead would be exact. But a queue sends such a command for every message, so the import
-/// would copy the whole stream over and over.
-fn translate<'a>(name: &str, words: &'a [Bytes], level: Level) -> Vec<Vec<&'a [u8]>> {
-    let with_ids = |head: &[&'a [u8]], options: &'a [Bytes]| -> Vec<&'a [u8]> {
-        head.iter().copied().chain(selected_ids(options).iter().map(|id| &**id)).collect()
-    };
-    match (name, words) {
-        ("xdelex", [_, key, options @ ..]) if level < Level::FIVE => {
-            vec![with_ids(&[b"XDEL", key], options)]
-        }
-        ("xackdel", [_, key, group, options @ ..]) if level < Level::FIVE => {
-            vec![with_ids(&[b"XACK", key, group], options), with_ids(&[b"XDEL", key], options)]
-        }
-        _ => vec![as_from_client(name, words, level)],
-    }
-}
-
-/// Returns the ids of the last `IDS count id [id …]` among the `options` of `XDELEX` or `XACKDEL`.
-fn selected_ids(options: &[Bytes]) -> &[Bytes] {
-    let after = options.rsplit(|word| word.eq_ignore_ascii_case(b"ids")).next().unwrap_or_default();
-    let count = after.first().and_then(|it| str::from_utf8(it).ok()?.parse::<usize>().ok());
-    count.and_then(|count| after.get(1..=count)).unwrap_or_default()
-}
-
 /// Returns the `words` of the command `name`, without options that are valid only in a replication stream or that
-/// Oarlock lacks at the feature level `level`.
+/// Oarlock lacks.
 ///
 /// For `XADD` and `XTRIM`, a master rewrites an approximate threshold (`~ N`) to the exact one that it trimmed to
 /// (`= N`). But it keeps the `LIMIT` option, which is valid only with `~`, so that option is removed.
@@ -167,7 +139,7 @@ fn selected_ids(options: &[Bytes]) -> &[Bytes] {
 /// `KEEPREF` is the default, so it is never needed. The other removed options only affect which entries are added,
 /// deleted or left pending. If removing one changes the result, the later comparison of the key with the source detects
 /// that.
-fn as_from_client<'a>(name: &str, words: &'a [Bytes], level: Level) -> Vec<&'a [u8]> {
+fn as_from_client<'a>(name: &str, words: &'a [Bytes]) -> Vec<&'a [u8]> {
     let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
     if !matches!(name, "xadd" | "xtrim") {
         return words;
@@ -178,8 +150,7 @@ fn as_from_client<'a>(name: &str, words: &'a [Bytes], level: Level) -> Vec<&'a [
     while let Some(option) = rest.first() {
         let has_sign = rest.get(1).is_some_and(|word| [b"=", b"~"].iter().any(|sign| word == sign));
         let (count, is_kept) = match &option.to_ascii_lowercase()[..] {
-            b"nomkstream" => (1, true),
-            b"delref" | b"acked" => (1, level >= Level::FIVE),
+            b"nomkstream" | b"delref" | b"acked" => (1, true),
             b"maxlen" | b"minid" => (2 + usize::from(has_sign), true),
             b"keepref" => (1, false),
             b"limit" | b"idmpauto" => (2, false),
@@ -252,10 +223,10 @@ pub(super) fn send(session: &mut Session<'_>, db: u64, writes: &[Write]) -> anyh
         // back into its key if the connection broke.
         if write.name.contains("pop") {
             commands.push(&multi);
-            commands.extend(&write.commands);
+            commands.push(&write.command);
             commands.push(&exec);
         } else {
-            commands.extend(&write.commands);
+            commands.push(&write.command);
         }
         places.push(first..commands.len());
     }
@@ -280,14 +251,10 @@ pub(super) fn send(session: &mut Session<'_>, db: u64, writes: &[Write]) -> anyh
 mod tests {
     use super::*;
 
-    fn translated(line: &str, level: Level) -> String {
+    fn translated(line: &str) -> String {
         let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
         let name = line.split(' ').next().unwrap().to_lowercase();
-        let lines: Vec<_> = translate(&name, &words, level)
-            .iter()
-            .map(|command| String::from_utf8(command.join(&b' ')).unwrap())
-            .collect();
-        lines.join("; ")
+        String::from_utf8(as_from_client(&name, &words).join(&b' ')).unwrap()
     }
 
     #[test]
@@ -304,21 +271,7 @@ mod tests {
             ("XTRIM s MAXLEN = 5 LIMIT 9 DELREF", "XTRIM s MAXLEN = 5 DELREF"),
             ("XADD s MINID = 1-0 ACKED 11 f v", "XADD s MINID = 1-0 ACKED 11 f v"),
         ] {
-            assert_eq!(translated(line, Level::FIVE), sent);
-        }
-    }
-
-    #[test]
-    fn stream_commands_of_level_five_are_rewritten_only_below_that_level() {
-        for (line, sent) in [
-            ("XTRIM s MAXLEN = 5 DELREF", "XTRIM s MAXLEN = 5"),
-            ("XADD s ACKED MINID 1 11 f acked", "XADD s MINID 1 11 f acked"),
-            ("XDELEX s DELREF IDS 2 1 2", "XDEL s 1 2"),
-            ("XDELEX s IDS 1 5 IDS 2 1 2", "XDEL s 1 2"),
-            ("xackdel ids ids ids 1 7-1 acked", "XACK ids ids 7-1; XDEL ids 7-1"),
-        ] {
-            assert_eq!(translated(line, Level::FOUR), sent);
-            assert_eq!(translated(line, Level::FIVE), line);
+            assert_eq!(translated(line), sent);
         }
     }
 
@@ -328,7 +281,7 @@ mod tests {
         let lines =
             ["INCR d", "SET a 1", "DEL c", "RENAME a b", "DECR d", "APPEND b 2", "UNLINK a"];
         let words = |line: &str| line.split(' ').map(Bytes::from).collect::<Vec<_>>();
-        let mut writes = lines.map(|line| Write::new(&words(line), 0, Level::HIGHEST).unwrap());
+        let mut writes = lines.map(|line| Write::new(&words(line), 0).unwrap());
         sort_by_slot(&mut writes);
         assert_eq!(
             writes.map(|it| it.name),

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{anyhow, bail, ensure};
 use crossbeam_channel::{Receiver, Sender, TryRecvError, unbounded};
-use oarlock_keyspace::Level;
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
@@ -147,9 +146,6 @@ pub(super) struct Follower<'a> {
     source: SourceSession,
     is_valkey: bool,
     session: Session<'a>,
-    /// The cluster's feature level when this connection began. A level never falls, so the commands that are translated
-    /// for it stay valid.
-    level: Level,
     /// The replication offset up to which an earlier connection to the source may already have applied the commands.
     /// Those commands are not sent again. Their keys are marked stale instead, so that they are copied again.
     doubtful_until: u64,
@@ -193,7 +189,6 @@ impl<'a> Follower<'a> {
             source: SourceSession(connection),
             is_valkey: info.get("valkey_version").is_some(),
             session: sides.copier.target.session(),
-            level: sides.copier.target.level()?,
             doubtful_until: if link.has_snapshot { 0 } else { info.offset()? },
             link,
             must_copy_all: false,
@@ -371,7 +366,7 @@ impl<'a> Follower<'a> {
                 }
                 Effect::Write if self.sides.follows(db) => {
                     self.sides.check_database(db)?;
-                    let write = Write::new(&words, db, self.level)?;
+                    let write = Write::new(&words, db)?;
                     if self.link.position.offset <= self.doubtful_until {
                         self.open.stale.extend(write.keys);
                         self.note_write();

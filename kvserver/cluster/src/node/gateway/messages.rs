@@ -34,8 +34,6 @@ pub(super) const FEED_POLL: Method = Method::urgent("Gateway.News");
 
 /// Repeats a change feed poll on the connection for bulk transfers. A node denies an ordinary poll if the reply is so
 /// long that it would delay short calls, and the gateway then uses this method.
-///
-/// Gateways of release 0.4.0 lack this method, so a node never denies their polls.
 pub(super) const LONG_FEED_POLL: Method = Method::bulk("Gateway.LongNews");
 
 /// Reports the gateway's subscriber counts to a node, like `Clients.Announce` between nodes.
@@ -44,14 +42,13 @@ pub(super) const ANNOUNCE: Method = Method::urgent("Gateway.Announce");
 /// Executes a cluster-wide command at the gateway's coordinator.
 pub(super) const COMMAND: Method = Method::urgent("Gateway.Command");
 
-/// Tells the coordinator of [`CrossSlotCommands`]. The reply is empty. The call is not retried, and nodes of release
-/// 0.4.0 do not know it.
+/// Tells the coordinator of [`CrossSlotCommands`]. The reply is empty. The call is not retried.
 pub(super) const CROSS_SLOT: Method = Method::urgent("Gateway.CrossSlot");
 
 /// Asks the coordinator whether a password is valid for the gateway's own user. The arguments are the password's hash
 /// in hexadecimal digits, so their size is fixed. The reply is a `bool`.
 ///
-/// The call is not retried, because nodes of release 0.4.0 do not know it, and a login must not wait for them.
+/// The call is not retried.
 pub(super) const CHECK_PASSWORD: Method = Method::urgent("Gateway.CheckPassword");
 
 /// The names of the commands that a gateway's clients have sent with keys in several slots, since its previous call.

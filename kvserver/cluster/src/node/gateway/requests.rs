@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use oarlock_keyspace::Level;
 use oarlock_kvserver::resp::gateway::{Checked, GatewayUser};
 use oarlock_kvserver::sharding::{
     Action, Counted, RequestOutcome, Scope, ServiceRequest, scope_of,
@@ -48,10 +47,9 @@ pub(super) fn admit(
     group: GroupId,
     user: &GatewayUser,
     limits: SizeLimits,
-    level: Level,
 ) -> Result<Admitted, Forbidden> {
     if let Some(batch) = &mut request.batch {
-        batch.correct_flags(level, user.is_reserve_user());
+        batch.set_reserve_user(user.is_reserve_user());
     }
     let sent = request.callers.take();
     let mut op_count = 0;

@@ -7,7 +7,7 @@ use oarlock_kvserver::resp::{Forwarder, NotAllowed, Store};
 use oarlock_kvserver::sharding::{FeedBatch, GroupClient, ServiceRequest};
 use oarlock_kvserver::{Answer, KvReply, Level};
 use oarlock_rpc::tcp::GatewayDetails;
-use oarlock_rpc::{Denial, Completion, Service, URGENT_BYTES_MAX, UnknownMethod, codec};
+use oarlock_rpc::{Completion, Denial, Service, URGENT_BYTES_MAX, UnknownMethod, codec};
 
 use super::messages::{
     ANNOUNCE, BEAT, Beat, CHECK_PASSWORD, COMMAND, CROSS_SLOT, CallKind, ClusterKey,
@@ -21,10 +21,6 @@ use crate::node::local_groups::LocalGroups;
 use crate::remote::new_identity;
 use crate::replicas::observed::Figures;
 
-/// The lowest feature level at which a node serves gateways. Below it, the state machine cannot check the permissions
-/// of the users on whose behalf a request is sent.
-const LEVEL_MIN: Level = Level::THREE;
-
 /// The maximum number of outstanding calls on one connection. Additional calls get no reply. A gateway batches its
 /// clients' commands, so it normally stays far below this limit.
 const OPEN_CALLS_MAX: usize = 4096;
@@ -37,10 +33,10 @@ pub(in crate::node) struct GatewayService {
     /// Identifies this connection as a reader of the change feeds.
     reader: u64,
     /// The id that the gateway sends on both of its connections to this node, so that the node can tell that they
-    /// belong together. Gateways of release 0.4.0 send no id.
+    /// belong together.
     gateway: Forwarder,
-    /// The longest reply that the gateway can accept. Gateways of release 0.4.0 do not report it.
-    reply_bytes_max: Option<usize>,
+    /// The longest reply that the gateway can accept.
+    reply_bytes_max: usize,
 }
 
 /// The state needed to answer a heartbeat. It is shared, because the reply may be sent later from a callback.
@@ -57,11 +53,11 @@ impl GatewayService {
         groups: Arc<LocalGroups>,
         store: Arc<dyn Store>,
         cluster_id: u64,
-        details: Option<GatewayDetails>,
+        details: GatewayDetails,
     ) -> Self {
         let node = Arc::new(ServingNode { link, groups, store, cluster_id });
-        let gateway = Forwarder::Gateway(details.map(|it| it.id));
-        let reply_bytes_max = details.and_then(|it| it.reply_bytes_max.try_into().ok());
+        let gateway = Forwarder::Gateway(details.id);
+        let reply_bytes_max = details.reply_bytes_max.try_into().unwrap_or(usize::MAX);
         Self { node, open_calls: Arc::default(), reader: new_identity(), gateway, reply_bytes_max }
     }
 
@@ -142,8 +138,7 @@ impl GatewayService {
         let Some(mut request) = ServiceRequest::from_call(args, limits) else {
             return answer(reply, &KvReply::TooLarge);
         };
-        let level = self.node.store.known_level();
-        let Ok(admitted) = requests::admit(&mut request, group, &user, limits, level) else {
+        let Ok(admitted) = requests::admit(&mut request, group, &user, limits) else {
             return answer(reply, &KvReply::Answers(vec![Answer::Nil].into()));
         };
         if admitted.checked.is_paused {
@@ -159,7 +154,7 @@ impl GatewayService {
         let limit = ReplyLimit {
             budget,
             gateway: self.gateway,
-            bytes_max: self.reply_bytes_max.unwrap_or(usize::MAX),
+            bytes_max: self.reply_bytes_max,
             is_repeatable: request.is_repeatable(),
             form: admitted.form,
         };
@@ -176,27 +171,22 @@ impl GatewayService {
         });
     }
 
-    /// Whether the state machine of `group` can be trusted to enforce the permissions for this request. The feature
-    /// level must be high enough for it to check the request's users. Its copy of the ACL must also be recent enough
-    /// that it refuses every operation that this node has refused.
+    /// Whether the state machine of `group` can be trusted to enforce the permissions for this request. Its copy of the
+    /// ACL must be recent enough that it refuses every operation that this node has refused.
     fn can_check(&self, group: GroupId, admitted: &Admitted) -> bool {
-        let groups = &self.node.groups;
         let has_users = |needed| {
-            groups
-                .figures(group)
-                .is_some_and(|it| it.level >= LEVEL_MIN && it.settings_changes >= needed)
+            self.node.groups.figures(group).is_some_and(|it| it.settings_changes >= needed)
         };
-        groups.clients.context().known_level() >= LEVEL_MIN
-            && admitted.checked.needed_changes.is_none_or(has_users)
+        admitted.checked.needed_changes.is_none_or(has_users)
     }
 
     fn handle_feed_poll(&self, method: &str, args: &[u8], user: GatewayUser, reply: Completion) {
         let Ok(FeedPoll { group, interest, question }) = codec::decode(args) else { return };
         let Some(client) = self.node.groups.clients.present_or_departed(group) else { return };
-        let must_be_short = method == FEED_POLL.name && self.reply_bytes_max.is_some();
-        let bytes_max = self.reply_bytes_max.unwrap_or(usize::MAX);
+        let must_be_short = method == FEED_POLL.name;
+        let bytes_max = self.reply_bytes_max;
         client.read_feed(&question, (self.reader, interest), move |batch, selection| {
-            let encode = |batch: &FeedBatch| user.select(batch, selection)?.encode(LEVEL_MIN).ok();
+            let encode = |batch: &FeedBatch| user.select(batch, selection)?.encode().ok();
             let Some(encoded) = encode(batch) else { return };
             if must_be_short && encoded.len() > URGENT_BYTES_MAX {
                 // After a denial, the gateway repeats the poll without a filter. Its cursor must first pass the entries
@@ -275,10 +265,7 @@ impl ServingNode {
                 )));
             }
         };
-        if let Err(why) = self.groups.first_client.check_level(LEVEL_MIN) {
-            return reply.deny(Denial::new(format!("a gateway is not available: {why}")));
-        }
-        if self.groups.clients.context().known_level() < LEVEL_MIN {
+        if self.groups.clients.context().known_level() < Level::OLDEST_SERVED {
             return;
         }
 

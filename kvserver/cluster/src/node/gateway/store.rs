@@ -1,7 +1,6 @@
 //! Starts and stops a gateway, and implements its front end's [`Store`] with the router and the `NodePoller`.
 
 use std::io;
-use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::{Duration, Instant};
@@ -10,10 +9,12 @@ use crossbeam_channel::{Sender, bounded, unbounded};
 use oarlock_keyspace::users::PasswordHash;
 use oarlock_kvserver::heartbeat::{Attachment, Heartbeat};
 use oarlock_kvserver::resp::gateway::is_read_of_users;
-use oarlock_kvserver::resp::{CaughtUp, Destination, Done, FrontEnd, RespOptions, Store};
-use oarlock_kvserver::sharding::{BatchDone, BatchResult, Callers, ClientContext, GroupClient};
+use oarlock_kvserver::resp::{
+    BatchRequest, CaughtUp, Destination, Done, FrontEnd, RespOptions, Store,
+};
+use oarlock_kvserver::sharding::{BatchDone, BatchResult, ClientContext, GroupClient};
 use oarlock_kvserver::{
-    Answer, Batch, ExecuteError, KeyCounts, Level, Listeners, NodeStatus, Op, Settings, SizeLimits,
+    Answer, ExecuteError, KeyCounts, Level, Listeners, NodeStatus, Op, Settings, SizeLimits,
 };
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
@@ -29,14 +30,9 @@ use super::nodes::Nodes;
 use super::poller::{ClientLogins, KnownState, NodePoller, PendingWork};
 use crate::config::{FIRST, GroupId};
 use crate::node::group_clients::GroupClients;
-use crate::node::router::origin::{OnResult, Origin};
 use crate::node::router::{Router, UnstartedRouter};
 use crate::node::view::SharedView;
 use crate::slots::Slots;
-
-/// A gateway leaves commands up to this feature level to the state machine, as gateways of release 0.4.0 do. Those
-/// commands therefore never wait for a report of the cluster's level.
-const UNCHECKED_LEVEL_MAX: Level = Level::FOUR;
 
 /// What a gateway needs besides the options of its front end.
 #[derive(Clone, Debug)]
@@ -215,33 +211,17 @@ impl GatewayStore {
 
 impl Store for GatewayStore {
     fn execute_with(&self, ops: Vec<Op>, done: Done) {
-        let transaction = 0..ops.len();
-        self.execute_batch(ops, vec![transaction], done);
+        self.router.execute_with(ops, done);
     }
 
-    fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
-        self.router.execute_batch(ops, transactions, done);
-    }
-
-    fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
-        self.router.execute_in_batch(ops, batch, Origin::local(done));
-    }
-
-    fn execute_for(
-        &self,
-        callers: Callers,
-        admitted_at: Instant,
-        ops: Vec<Op>,
-        batch: Batch,
-        done: BatchDone,
-    ) {
+    fn execute_batch(&self, request: BatchRequest, done: BatchDone) {
         let poller = Arc::clone(&self.poller);
         if let Some(refusal) = poller.known.is_refused().then(|| poller.nodes.outage()).flatten() {
             return done(BatchResult::Whole(Err(ExecuteError::NoLeader {
                 reason: refusal.to_string(),
             })));
         }
-        if is_read_of_users(&ops, &callers) {
+        if request.callers.as_ref().is_some_and(|it| is_read_of_users(&request.ops, it)) {
             return self.read_users(done);
         }
 
@@ -262,12 +242,7 @@ impl Store for GatewayStore {
             }
             done(result);
         };
-        let done = OnResult::ByClient(Box::new(done));
-        self.router.execute_in_batch(
-            ops,
-            batch,
-            Origin { id: None, callers: Some(callers), admitted_at: Some(admitted_at), done },
-        );
+        self.router.execute_batch(request, Box::new(done));
     }
 
     fn is_current(&self) -> bool {
@@ -336,16 +311,9 @@ impl Store for GatewayStore {
         self.poller.known.key_counts()
     }
 
-    fn known_level(&self) -> Level {
-        self.context().known_level()
-    }
-
     /// Uses the level in the nodes' latest reports. The front end fetches a current report before it refuses a command.
     fn check_level(&self, needed: Level) -> Result<(), String> {
-        if needed <= UNCHECKED_LEVEL_MAX {
-            return Ok(());
-        }
-        let level = self.known_level();
+        let level = self.context().known_level().max(Level::OLDEST_SERVED);
         if level >= needed {
             return Ok(());
         }

@@ -70,7 +70,7 @@ impl TestRouter {
     }
 
     fn command(&self, words: &[&str]) -> (Vec<Answer>, usize) {
-        self.run(|done| self.router.execute_batch(vec![command(words)], Vec::new(), done))
+        self.run(|done| self.router.execute_transactions(vec![command(words)], Vec::new(), done))
     }
 
     fn keys_in(&self, group: GroupId) -> u64 {
@@ -144,6 +144,7 @@ fn clients_through(way: Arc<dyn End>, single: &SingleNode) -> Arc<GroupClients> 
     let to_second = links.end_to(SECOND, replica).unwrap();
 
     let context = ClientContext::new(WAIT_TIMEOUT);
+    context.hear_level(Level::HIGHEST);
     let start = |group: GroupId, replica, end: Arc<dyn End>| {
         let end_to = Box::new(move |_| Some(Arc::clone(&end)));
         let client = GroupClient::start(group.0, &context, end_to).unwrap();
@@ -169,7 +170,7 @@ fn add_client(clients: &GroupClients, group: GroupId, calls: Arc<GroupClient>) {
 fn a_router_without_any_replica_reaches_all_groups() {
     let test = TestRouter::with(clients_without_replica);
     let ops = vec![increment(OF_FIRST), increment(OF_SECOND), increment(OF_SECOND), Op::DbSize];
-    let (answers, _) = test.run(|done| test.router.execute_batch(ops, Vec::new(), done));
+    let (answers, _) = test.run(|done| test.router.execute_transactions(ops, Vec::new(), done));
 
     assert_eq!(answers, [1, 1, 2, 2].map(Answer::Integer));
     assert_eq!([FIRST, SECOND].map(|group| test.keys_in(group)), [1, 1]);
@@ -259,7 +260,6 @@ fn a_request_waits_until_its_script_has_been_loaded() {
     let single = SingleNode::with_two_groups();
     let way = Arc::new(LossyWay { way: Way(single.node.to_peers()), has_lost: false.into() });
     let clients = clients_through(Arc::clone(&way) as _, &single);
-    clients.context().hear_level(Level::TWO);
     hear_of_leader(&clients, FIRST);
 
     let test = TestRouter::from_parts(clients, single);
@@ -292,10 +292,9 @@ fn a_script_is_copied_without_waiting_for_a_busy_group() {
     const THIRD: GroupId = GroupId(3);
     let single = SingleNode::with_additional_groups(2);
     let clients = clients_without_replica(&single);
-    clients.context().hear_level(Level::TWO);
     let busy: Arc<dyn End> = Arc::new(BusyLeader::default());
     let end_to = Box::new(move |_| Some(Arc::clone(&busy)));
-    let calls = GroupClient::start(THIRD.0, &ClientContext::new(WAIT_TIMEOUT), end_to).unwrap();
+    let calls = GroupClient::start(THIRD.0, clients.context(), end_to).unwrap();
     add_client(&clients, THIRD, Arc::new(calls));
     hear_of_leader(&clients, FIRST);
     hear_of_leader(&clients, THIRD);
@@ -331,19 +330,4 @@ fn the_counts_of_keys_and_the_peak_of_memory_are_sums_over_the_groups() {
     let counts = test.single.node.store().key_counts();
     assert_eq!((counts.keys[0], counts.expiring[0]), (2, 2));
     assert_eq!(counts.data_bytes_peak, peak_of(FIRST) + peak_of(SECOND));
-}
-
-#[virtual_time::test]
-fn a_level_above_the_one_that_the_node_holds_is_refused() {
-    let single = SingleNode::holding(Some(Level::TWO));
-    let router = single.node.store();
-
-    // Wait for the members' reports of their feature levels. The thread that raises the level records them only
-    // afterwards.
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    while router.check_level(Level::THREE).is_ok() {
-        assert!(Instant::now() < deadline, "level 3 is still accepted");
-        std::thread::yield_now();
-    }
-    assert_eq!(router.check_level(Level::TWO), Ok(()));
 }

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
-use oarlock_kvserver::sharding::LogHook;
-use oarlock_kvserver::{KvExtras, KvOptions, KvServer};
+use oarlock_kvserver::sharding::GroupRole;
+use oarlock_kvserver::{KvOptions, KvServer};
 use oarlock_raft::{Cluster, Configuration, OpenError, PeerId, Stopped, TakeSnapshotError};
 use oarlock_storage::{DiskOptions, DiskPersister, StorageError};
 use oarlock_sync::log_scope;
@@ -84,8 +84,6 @@ pub(in crate::node) struct ReplicaFactory {
     /// The first group's options, from which those of the other groups are derived.
     pub(in crate::node) disk: DiskOptions,
     pub(in crate::node) options: KvOptions,
-    pub(in crate::node) verify_every: Option<Duration>,
-    pub(in crate::node) log_hook: Option<Arc<dyn LogHook>>,
 }
 
 pub(in crate::node) struct Hosting {
@@ -236,7 +234,7 @@ impl Hosting {
         initial: Configuration,
         may_found: bool,
     ) -> Result<KvServer, StartError> {
-        let ReplicaFactory { links, dir, disk, options, verify_every, log_hook } = &self.factory;
+        let ReplicaFactory { links, dir, disk, options } = &self.factory;
         let connect = Arc::new(GroupLinks { links: Arc::clone(links), group });
         let cluster = Cluster { initial, connect };
 
@@ -249,17 +247,16 @@ impl Hosting {
         options.raft.may_found = may_found;
         options.raft.heartbeat_interval = HEARTBEAT_INTERVAL;
         options.raft.election_timeout = ELECTION_TIMEOUT;
+        options.objection_to_bootstrap = None;
 
-        let mut extras = KvExtras::default();
-        extras.shard_state = Some(GroupShardState::new(group, Arc::clone(&self.groups.view)));
-        extras.verify_every = *verify_every;
-        extras.log_hook.clone_from(log_hook);
-        extras.group_number = group.0.saturating_sub(1);
-        extras.first_group = Some(self.groups.first.clone());
-
+        let role = GroupRole {
+            shard_state: Some(GroupShardState::new(group, Arc::clone(&self.groups.view))),
+            first_group: Some(self.groups.first.clone()),
+            group_number: group.0.saturating_sub(1),
+        };
         log_scope::within(Some(group.0), || {
             let persister = Box::new(DiskPersister::open(&group_dir(dir, group), disk)?);
-            Ok(KvServer::open_with(id, cluster, persister, options, extras)?)
+            Ok(KvServer::open_group(id, cluster, persister, options, role)?)
         })
     }
 

@@ -19,7 +19,7 @@ pub(in crate::node) const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from
 /// Takes one step in each group that this node leads.
 pub(in crate::node) fn lead(groups: &LocalGroups) {
     groups.look(|input| {
-        let plan = groups.plan(input);
+        let plan = input.plan();
         let preferred = input.due_leaders(&plan, groups.leader(FIRST));
 
         for (group, member) in groups.members() {

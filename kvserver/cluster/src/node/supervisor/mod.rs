@@ -85,7 +85,7 @@ fn catch_up_once(groups: &LocalGroups, stop: &Receiver<()>) {
 
     Thread::checkpoint();
     while groups.first.replicated().raft().stopped().is_none() {
-        if has_caught_up() || groups.has_caught_up_at_level_one() {
+        if has_caught_up() {
             groups.host.set_current();
             return groups.view.wake_watchers();
         }

@@ -1,13 +1,8 @@
-//! Checks that at feature level 4, two groups produce the same log entries, replies and snapshots as release 0.4.0.
+//! Checks that the shares of `maxmemory` during a slot migration, which are new in feature level 4, stay as released.
 
 use super::level_three::{execute, raise, replay};
 use super::seeded::{PAGE_BYTES, Run, command};
 use super::*;
-
-#[test]
-fn the_entries_answers_and_snapshots_of_two_groups_are_as_released() {
-    assert_eq!(replay(Level::FOUR), 0x7133_f188_eca5_a545);
-}
 
 #[test]
 fn the_share_of_a_group_whose_slots_move_is_as_released() {

@@ -1,6 +1,6 @@
 //! Checks that a slot migration at feature level 1 writes the same bytes as release 0.1.0.
 
-use super::digest::Digest;
+use super::digests::Digest;
 use super::*;
 
 /// This covers every encoding of a migration. The log entries contain its pages and cursors, and the snapshots contain

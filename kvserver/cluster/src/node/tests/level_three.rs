@@ -168,11 +168,6 @@ pub(super) fn replay(level: Level) -> u64 {
     run.digest.0
 }
 
-#[test]
-fn the_entries_answers_and_snapshots_of_two_groups_are_as_released() {
-    assert_eq!(replay(Level::THREE), 0x8269_6b27_08f1_2b41, "seed {SEED}");
-}
-
 /// Lets some keys and fields expire at both groups.
 fn tick_both_groups(run: &mut Run) {
     run.now += Duration::from_millis(100);

@@ -2,10 +2,9 @@
 
 mod client_updater;
 mod collections;
-mod digest;
+mod digests;
 mod expiry;
 mod lanes;
-mod level_five;
 mod level_four;
 mod level_one;
 mod level_three;

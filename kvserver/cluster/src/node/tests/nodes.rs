@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use crossbeam_channel::{Receiver, bounded};
-use oarlock_kvserver::{KV_STATUS, KvExtras, KvOptions, KvServer};
+use oarlock_kvserver::{KV_STATUS, KvOptions, KvServer};
 use oarlock_raft::{Cluster, PeerId};
 use oarlock_rpc::{Completion, End, Method, Router, Service};
 use oarlock_storage::{DiskOptions, MemoryPersister};
@@ -118,10 +118,12 @@ impl Node {
 
         let view = SharedView::unwatched();
         let options = KvOptions { request_timeout: WAIT_TIMEOUT, ..KvOptions::default() };
-        let mut extras = KvExtras::default();
-        extras.shard_state = Some(GroupShardState::new(FIRST, Arc::clone(&view)));
+        let role = oarlock_kvserver::sharding::GroupRole {
+            shard_state: Some(GroupShardState::new(FIRST, Arc::clone(&view))),
+            ..Default::default()
+        };
         let persister = Box::new(MemoryPersister::new());
-        let first = KvServer::open_with(me, cluster, persister, options.clone(), extras).unwrap();
+        let first = KvServer::open_group(me, cluster, persister, options.clone(), role).unwrap();
         let host = Host::new(PlacementOptions::default(), dir.clone());
         host.set_current();
         let groups = Arc::new(LocalGroups::new(me, host, first, view));
@@ -137,14 +139,7 @@ impl Node {
         let alarm = Arc::new(Alarm { reasons, is_lasting: false.into() });
         let client_updater = ClientUpdater::new(Arc::clone(&groups), Arc::clone(&links));
         let disk = DiskOptions { segment_bytes: 1 << 20, ..DiskOptions::new(me.0) };
-        let factory = ReplicaFactory {
-            links,
-            dir: dir.clone(),
-            disk,
-            options,
-            verify_every: None,
-            log_hook: None,
-        };
+        let factory = ReplicaFactory { links, dir: dir.clone(), disk, options };
         let hosting = Hosting::new(Arc::clone(&groups), factory, Arc::clone(&alarm));
         Self { groups, wire, hosting, alarm, failures, client_updater, dir }
     }
@@ -185,7 +180,9 @@ impl Nodes {
         let wires: BTreeMap<_, _> = (1..=3).map(|id| (PeerId(id), Arc::default())).collect();
         let start = |id: &PeerId| Node::start(*id, &wires, dir.path().join(id.0.to_string()));
         let mut nodes = Self { all: wires.keys().map(start).collect(), _dir: dir };
-        nodes.wait_until("level 2", |nodes| nodes.all.iter().all(|it| it.groups.has_planner()));
+        nodes.wait_until("the raise", |nodes| {
+            nodes.all.iter().all(|it| it.groups.first.level() == oarlock_kvserver::Level::HIGHEST)
+        });
         nodes
     }
 

@@ -13,7 +13,7 @@ use oarlock_rpc::codec::Wire;
 use oarlock_storage::Payload;
 use oarlock_sync::random::SplitMix64;
 
-use super::digest::Digest;
+use super::digests::Digest;
 use super::*;
 use crate::migrator::migration::Goal;
 use crate::placement::Placement;

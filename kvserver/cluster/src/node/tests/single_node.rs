@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::after;
-use oarlock_kvserver::{KvExtras, KvOptions, Level, Op};
+use oarlock_kvserver::{KvOptions, Op};
 use oarlock_raft::{Cluster, PeerId};
 use oarlock_storage::{DiskOptions, MemoryPersister};
 use tempfile::TempDir;
@@ -28,31 +28,16 @@ pub(in crate::node) struct SingleNode {
 impl SingleNode {
     /// A node whose only group has a leader, and is at the highest level.
     pub(in crate::node) fn with_one_group() -> Self {
-        Self::holding(None)
-    }
-
-    /// A node whose only group has a leader, and rises to no level above `hold_level`.
-    pub(in crate::node) fn holding(hold_level: Option<Level>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let cluster = Cluster::of(PeerId(1), BTreeMap::new());
         let persister = Box::new(MemoryPersister::new());
         let options = KvOptions { request_timeout: WAIT_TIMEOUT, ..KvOptions::default() };
         let disk = DiskOptions::new(1);
-        let mut extras = KvExtras::default();
-        extras.hold_level = hold_level;
         let placement = PlacementOptions::default();
-        let node = ShardedNode::open_with(
-            cluster,
-            persister,
-            options,
-            dir.path(),
-            disk,
-            extras,
-            placement,
-        );
+        let node = ShardedNode::open(cluster, persister, options, dir.path(), disk, placement);
 
         let node = node.unwrap();
-        node.store().execute(vec![Op::Index]).unwrap();
+        node.first().client().execute(vec![Op::Index]).unwrap();
         Self { node, _dir: dir }
     }
 

@@ -1,14 +1,10 @@
 //! Tests the handling of group commands that this build cannot decode, both when they are sent to the leader and when
 //! they are already in the log.
 
-use oarlock_kvserver::sharding::{Callers, with_batch};
-use oarlock_kvserver::{Receipt, Settlement};
-use serde::Deserialize as _;
-use serde::de::value::{self, SeqDeserializer};
+use oarlock_kvserver::sharding::with_batch;
 
 use super::single_node::SingleNode;
 use super::*;
-use crate::node::command_check::check_command;
 
 fn put_command() -> Vec<u8> {
     let put = Op::Put { key: TAG.into(), value: "v".into() };
@@ -89,26 +85,4 @@ fn the_leader_appends_only_a_command_that_it_can_read() {
         }
     }
     assert_eq!(entries_for(call_of(put_command())), (1, false));
-}
-
-/// A node of release 0.2.0 would skip the whole command, and the others would execute it.
-#[test]
-fn a_command_with_an_operation_of_level_three_passes_the_check_only_at_that_level() {
-    let fields = SeqDeserializer::<_, value::Error>::new([0_u8; 4].into_iter());
-    let receipt = Receipt::deserialize(fields).unwrap();
-    let settle = |settlement| Op::Settle { receipt, settlement };
-
-    for (op, passes_at_two) in [
-        (settle(Settlement::Confirm), true),
-        (settle(Settlement::Prolong), false),
-        (settle(Settlement::Reset), false),
-        (Op::Callers(Callers::of(1, None)), false),
-    ] {
-        let ops = vec![(0, op.clone()), (0, Op::Index)];
-        for command in [ShardCommand::Ops { ops, request_id: None }, ShardCommand::Broadcast(op)] {
-            let bytes = codec::encode(&command).unwrap();
-            assert_eq!(check_command(&bytes, Level::TWO).is_ok(), passes_at_two, "{command:?}");
-            check_command(&bytes, Level::THREE).unwrap();
-        }
-    }
 }

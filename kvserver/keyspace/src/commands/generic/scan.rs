@@ -127,14 +127,12 @@ fn has_type_option(arguments: &[Bytes]) -> bool {
 
 /// If `op` is a `SCAN` command with the option `TYPE`, returns the equivalent typed operation. The router of a sharded
 /// store needs that form to read the cursor.
-///
-/// `level` must return a feature level that the cluster has certainly reached.
-pub fn typed_scan_of(op: &Op, level: impl FnOnce() -> Level) -> Option<Op> {
+pub fn typed_scan_of(op: &Op) -> Option<Op> {
     let Op::Command { db: 0, words, .. } = op else { return None };
     if !words.first()?.eq_ignore_ascii_case(b"SCAN") || !has_type_option(words) {
         return None;
     }
-    parse_scan(Args::of("scan", &words[1..]), level()).ok().map(Scan::into_operation)
+    parse_scan(Args::of("scan", &words[1..]), Level::OLDEST_SERVED).ok().map(Scan::into_operation)
 }
 
 fn parse_scan(mut args: Args<'_>, level: Level) -> CommandResult<Scan> {

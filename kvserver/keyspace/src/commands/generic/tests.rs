@@ -16,19 +16,17 @@ fn scan_filters_by_its_last_type_option() {
 }
 
 #[test]
-fn a_scan_for_a_type_needs_no_new_operation_at_level_one() {
-    let typed = |line: &str, level| {
+fn only_a_scan_with_the_type_option_has_a_typed_operation() {
+    let typed = |line: &str| {
         let words = line.split(' ').map(Into::into).collect();
-        let op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words };
-        typed_scan_of(&op, || level)
+        typed_scan_of(&Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words })
     };
-    let all = Op::Scan { cursor: 7, count: 10, pattern: None };
-    let none = Op::Scan { cursor: u64::MAX, count: 10, pattern: Some("[]".into()) };
-    assert_eq!(typed("SCAN 7 TYPE string", Level::ONE), Some(all));
-    assert_eq!(typed("SCAN 7 TYPE hash", Level::ONE), Some(none));
-    assert!(matches!(typed("SCAN 7 TYPE hash", Level::TWO), Some(Op::ScanKind { cursor: 7, .. })));
-    assert_eq!(typed("SCAN 7 MATCH type", Level::TWO), None);
+    assert!(matches!(typed("SCAN 7 TYPE hash"), Some(Op::ScanKind { cursor: 7, .. })));
+    assert_eq!(typed("SCAN 7 MATCH type"), None);
+}
 
+#[test]
+fn a_scan_for_another_type_than_strings_finds_nothing_at_level_one() {
     let mut store = TestStore::new();
     store.keyspace = Keyspace::default();
     store.check("SET s v; SCAN 0 TYPE hash TYPE string => +OK *2 $1 0 *0");

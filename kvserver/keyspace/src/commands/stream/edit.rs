@@ -154,16 +154,6 @@ impl Trimming {
     }
 }
 
-/// Whether the options of `XADD` or `XTRIM` include `KEEPREF`, `DELREF` or `ACKED`. `args` begin after the key.
-pub(super) fn has_reference_policy(mut args: Args<'_>) -> bool {
-    let mut trimming = Trimming::new(Level::HIGHEST.rules());
-    let is_flag = |option: &Bytes| option.eq_ignore_ascii_case(b"NOMKSTREAM");
-    while trimming.take_option(&mut args).unwrap_or(false)
-        || args.take_optional().is_some_and(is_flag)
-    {}
-    trimming.policy.is_some()
-}
-
 /// Takes an integer. A negative one fails with `message`.
 fn take_size(args: &mut Args<'_>, message: &'static str) -> CommandResult<usize> {
     usize::try_from(args.take_integer()?).map_err(|_| CommandError::new(message))

@@ -8,7 +8,6 @@ pub(crate) mod id;
 mod idle;
 pub(crate) mod info;
 pub(crate) mod lag;
-pub(crate) mod options;
 pub(crate) mod pending;
 mod portion;
 pub(crate) mod range;

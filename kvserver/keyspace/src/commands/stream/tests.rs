@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::value::Stream;
 use crate::bytes::Bytes;
 use crate::collection::tests::TestStore;
+use crate::commands::DATA_COMMANDS;
 use crate::commands::waiting::call::{Attempt, Finding, WaitingCall};
-use crate::commands::{DATA_COMMANDS, level_of_options};
 use crate::database::Database;
 use crate::execute::execute;
 use crate::level::Level;
@@ -366,21 +366,6 @@ fn level_four_refuses_the_commands_and_options_of_redis_8() {
     let answers = execute(store.data(), &[call.plan(Attempt::Take).op]);
     assert_eq!(call.on_answer(&answers[0]), Finding::Reply);
     assert_eq!(answers[0], Answer::Reply("-ERR syntax error\r\n".into()));
-}
-
-#[test]
-fn only_an_option_raises_the_level_of_a_command_and_a_name_or_a_field_does_not() {
-    for (command, rest, level) in [
-        ("xadd", "k NOMKSTREAM MAXLEN ~ 5 acked * f v", Level::FIVE),
-        ("xadd", "ACKED MAXLEN 5 * ACKED DELREF", Level::ONE),
-        ("xtrim", "k MINID 5 KEEPREF", Level::FIVE),
-        ("xreadgroup", "GROUP g a CLAIM 5 STREAMS k >", Level::FIVE),
-        ("xreadgroup", "GROUP CLAIM 5 STREAMS CLAIM >", Level::ONE),
-    ] {
-        let arguments: Vec<_> =
-            [command].into_iter().chain(rest.split(' ')).map(Bytes::from).collect();
-        assert_eq!(level_of_options(command, &arguments), level, "{command} {rest}");
-    }
 }
 
 #[test]

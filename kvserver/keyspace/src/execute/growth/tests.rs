@@ -207,22 +207,19 @@ fn reserve_users_survives_a_restart_and_is_not_sent_to_gateways() {
 }
 
 #[test]
-fn a_node_corrects_the_flags_that_a_gateway_has_sent() {
+fn a_node_decides_whether_the_client_of_a_gateway_is_a_reserve_user() {
     let batch_with = |flags| {
         let mut batch = Batch::default();
         batch.push_client(3, &[0..1, 1..3], flags);
         batch
     };
     let both = ClientFlags { is_reserve_user: true, ..REQUEUER };
-    for (sent, level, is_reserve_user, expected) in [
-        (both, Level::THREE, true, ClientFlags::default()),
-        (both, Level::FOUR, true, PRODUCER),
-        (both, Level::FIVE, false, REQUEUER),
-        (PRODUCER, Level::FIVE, true, RESERVE_USER),
-    ] {
+    for (sent, is_reserve_user, expected) in
+        [(both, false, REQUEUER), (PRODUCER, true, RESERVE_USER)]
+    {
         let mut batch = batch_with(sent);
-        batch.correct_flags(level, is_reserve_user);
-        assert_eq!(batch, batch_with(expected), "at level {level}");
+        batch.set_reserve_user(is_reserve_user);
+        assert_eq!(batch, batch_with(expected));
     }
 }
 

@@ -17,7 +17,7 @@ use crate::bytes::warm;
 use crate::key::{CHUNKS, DELIVERIES, KeyRef, Record, SCRIPTS, has_space, space_last, space_of};
 use crate::operation::KEY_BYTES_MAX;
 use crate::size_limits::SizeLimits;
-use crate::tree::fetch_ahead::Ahead;
+use crate::tree::ahead::Ahead;
 use crate::tree::index::{ENTRY_BYTES, IndexBuilder, SparseIndex};
 
 /// No record is longer than this.

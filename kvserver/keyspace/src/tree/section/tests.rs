@@ -7,7 +7,7 @@ use oarlock_storage::{EntryId, Part};
 use super::*;
 use crate::key::{CHUNKS, KeyRef, Record, Value, space_begin};
 use crate::snapshot::tests::section_of;
-use crate::tree::fetch_ahead::{Ahead, KEYS_AHEAD};
+use crate::tree::ahead::{Ahead, KEYS_AHEAD};
 
 fn part_of(bytes: Vec<u8>) -> Part {
     Part::new(EntryId::default(), Arc::new(bytes))

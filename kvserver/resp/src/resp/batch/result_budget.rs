@@ -12,7 +12,7 @@
 /// The initial and smallest estimate of the worst-case size of a request's results. The store ends
 /// a batch after 8 MiB of results, and the last command may add one more value.
 ///
-/// If a request returns more, as it can at feature level 1, its size becomes the estimate.
+/// If a request returns more, its size becomes the estimate.
 const EXPECTED_BYTES_MIN: usize = 12 << 20;
 
 /// The maximum number of *trusted* requests in flight. Their results have no size bound, but they

@@ -24,6 +24,10 @@ impl Store for HeldStore {
         self.unanswered.lock().push((ops.len(), done));
     }
 
+    fn execute_batch(&self, request: BatchRequest, done: crate::error::BatchDone) {
+        self.execute_with(request.ops, Box::new(|result| done(BatchResult::Whole(result))));
+    }
+
     /// A deletion goes to the group whose number is its count of keys. `GETDEL` stands for the call of an unknown script.
     fn destination_of(&self, ops: &[Op]) -> Destination {
         match ops {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use oarlock_keyspace::commands::{ENCODING_PARAMETERS, FIXED_PARAMETERS, parameter_filter};
-use oarlock_keyspace::{Answer, Bytes, DATABASES, Level, Op, Protocol};
+use oarlock_keyspace::{Answer, Bytes, DATABASES, Op, Protocol};
 
 use super::command::help;
 use super::context::Handler;
@@ -73,12 +73,11 @@ fn config_get(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 
 /// Builds the operation that reads the settings from the store for a `CONFIG GET`. Returns `None`
 /// if the `patterns` match no stored setting, or if the store cannot serve the read because it has
-/// no leader or its feature level is too low.
+/// no leader.
 pub(super) fn read_of_settings(front: &FrontEnd, patterns: &[Bytes]) -> Option<Op> {
     let store = &front.store;
     let is_wanted = parameter_filter(patterns).ok()?;
     let is_useful = store.settings().pairs().any(|(name, _)| is_wanted(name))
-        && store.check_level(Level::TWO).is_ok()
         && store.status().leader.is_some();
 
     let words = ["config", "get", "*"].map(Bytes::from).into();

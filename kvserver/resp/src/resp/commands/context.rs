@@ -294,20 +294,15 @@ impl ClientState {
 
     /// The client's flags for its next request.
     pub(crate) fn flags(&mut self, front: &FrontEnd) -> ClientFlags {
-        let level = front.store.known_level();
-        let mut flags = ClientFlags::default();
-        if level >= ClientFlags::LEVEL {
-            flags.wants_taken_answers = true;
-            flags.is_consumer = self.queue_history.is_consumer();
-            flags.touches_no_keys = self.touches_no_keys;
-        }
-        if level >= ClientFlags::LEVEL_OF_CLAIMS {
-            flags.may_requeue = self.queue_history.may_requeue();
+        let login = self.login.as_ref();
+        let look_up = || login.is_some_and(|it| front.store.is_reserve_user(it.user.name()));
 
-            let login = self.login.as_ref();
-            let look_up = || login.is_some_and(|it| front.store.is_reserve_user(it.user.name()));
-            flags.is_reserve_user = *self.is_reserve_user.get_or_insert_with(look_up);
-        }
+        let mut flags = ClientFlags::default();
+        flags.wants_taken_answers = true;
+        flags.is_consumer = self.queue_history.is_consumer();
+        flags.touches_no_keys = self.touches_no_keys;
+        flags.may_requeue = self.queue_history.may_requeue();
+        flags.is_reserve_user = *self.is_reserve_user.get_or_insert_with(look_up);
         flags
     }
 

@@ -1,12 +1,12 @@
 //! The front end's table: its own commands, and the data commands.
 
-use std::sync::{LazyLock, OnceLock};
+use std::sync::LazyLock;
 
 use oarlock_keyspace::Bytes;
 use oarlock_keyspace::commands::{DATA_COMMANDS, Table};
 use oarlock_keyspace::reply::Reply;
 
-use super::context::{Command, Handler};
+use super::context::Handler;
 use super::{
     acl, client, cluster, command, config, connection, info, latency, memory, module, monitor,
     pubsub, saving, sentinel, server, slowlog, tracking, transactions,
@@ -59,14 +59,6 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
     assert!(table.rows().len() <= COMMANDS_MAX, "there are counters for {COMMANDS_MAX} commands");
     table
 });
-
-/// The command table entry to use instead of `command` while the store's feature level is too low
-/// for it. Only `FUNCTION FLUSH` has such a fallback, which does nothing.
-pub(crate) fn stand_in_for(command: &Command) -> Option<&'static Command> {
-    static FLUSH: OnceLock<Command> = OnceLock::new();
-    (command.name == FUNCTION_FLUSH)
-        .then(|| FLUSH.get_or_init(|| command.with_handler(FLUSH_NOTHING)))
-}
 
 /// The name of the command that `arguments` begin with, if a Redis client can give it.
 pub(crate) fn front_end_command_of(arguments: &[Bytes]) -> Option<&'static str> {

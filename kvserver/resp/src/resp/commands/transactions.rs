@@ -13,7 +13,7 @@ use oarlock_keyspace::ClientFlags;
 use oarlock_keyspace::commands::KeyFlag::Ro;
 use oarlock_keyspace::commands::{Arguments, Keys, database};
 use oarlock_keyspace::reply::Writer;
-use oarlock_keyspace::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Bytes, Level, Op, Watched};
+use oarlock_keyspace::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Bytes, Op, Watched};
 
 use super::context::{ClientState, Handler, Queued, Transaction, Watching, may_add_data};
 use super::prelude::*;
@@ -182,19 +182,13 @@ pub(in crate::resp) fn config_get(
 }
 
 /// `EXEC`
-pub(in crate::resp) fn exec(
-    front: &FrontEnd,
-    state: &mut ClientState,
-) -> CommandResult<TransactionStep> {
+pub(in crate::resp) fn exec(state: &mut ClientState) -> CommandResult<TransactionStep> {
     let Some((transaction, watching)) = end_transaction(state) else {
         return Err(CommandError::new("EXEC without MULTI"));
     };
     // If the transaction was aborted because it is too large, `EXEC` repeats that cause, because
-    // some clients show only the error of `EXEC`. At feature level 1, the error text stays as it
-    // was released.
-    if transaction.request_bytes > state.limits.request_bytes
-        && front.store.check_level(Level::TWO).is_ok()
-    {
+    // some clients show only the error of `EXEC`.
+    if transaction.request_bytes > state.limits.request_bytes {
         return Err(discarded(&too_long(state)));
     }
     if transaction.is_aborted || watching.has_failed {

@@ -79,10 +79,6 @@ pub(in crate::resp) struct Unconfirmed {
     prolong_at: Option<Instant>,
     /// Whether the other end has reset the connection without closing it first.
     is_reset: bool,
-    /// The checksum of all replies that have carried a lease since the queue was last empty. At
-    /// feature level 2, the node uses it to recognise jobs that it has already redelivered after a
-    /// TCP reset.
-    pub(in crate::resp) checksum: u32,
     /// Whether TLS is in use, so that offsets on the wire differ from offsets in the replies.
     pub(in crate::resp) is_encrypted: bool,
     /// The highest count of acknowledged bytes seen so far. A later query can report one byte less,
@@ -103,11 +99,6 @@ impl Unconfirmed {
     pub(in crate::resp) fn add(&mut self, answers: &[Answer], now: Instant) {
         for answer in answers {
             let Answer::Delivered(delivered) = answer else { continue };
-            let earlier = if self.is_empty() { 0 } else { self.checksum };
-            let mut checksum = crc32fast::Hasher::new_with_initial(earlier);
-            checksum.update(&delivered.reply);
-            self.checksum = checksum.finalize();
-
             let awaited = match delivered.receipt.terms().unwrap_or_default().confirmation {
                 Confirmation::NextCommand { timeout } => {
                     Some(AwaitedCommand { deadline: timeout.map(|it| now + it) })

@@ -10,7 +10,7 @@ use oarlock_keyspace::commands::{CommandError, DATA_COMMANDS, Flag, Group};
 use oarlock_keyspace::shown::ShownCommand;
 use oarlock_keyspace::users::Denial;
 use oarlock_keyspace::{
-    Answer, Bytes, Caller, Callers, Level, LoginCheck, Message, Op, Protocol, keys_of,
+    Answer, Bytes, Caller, Callers, LoginCheck, Message, Op, Protocol, keys_of,
 };
 
 use crate::listeners::change_feed::{FeedBatch, Selection};
@@ -87,8 +87,7 @@ impl GatewayUser {
         let admitted = self.login.caller_of_gateway(true);
         // An ack or nack of a popped element (`Op::Settle`) is authorised in the state machine, because only that knows
         // which key the element came from.
-        let checks_settlements =
-            !self.is_unrestricted() && self.front.store.known_level() >= Level::FOUR;
+        let checks_settlements = !self.is_unrestricted();
         let write_refusal = self.front.write_refusal();
 
         for (position, op) in ops.iter_mut().enumerate() {

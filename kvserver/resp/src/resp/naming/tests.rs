@@ -2,6 +2,7 @@
 
 use super::chooser::UNFIT_ROUNDS_MAX;
 use super::*;
+use crate::resp::server_state::master::Naming;
 use crate::resp::server_state::master::{Fitness, NamedMaster};
 
 #[derive(Clone, Copy)]

@@ -9,8 +9,7 @@ use std::time::Instant;
 
 use oarlock_keyspace::Level;
 use oarlock_keyspace::commands::{
-    Args, Arguments, CommandError, DataCommand, Group, WaitingCall, level_of_change,
-    level_of_options,
+    Args, Arguments, CommandError, DataCommand, WaitingCall, level_of_change,
 };
 
 use super::admission::{ClientContext, NotAdmitted, UserCheck};
@@ -28,7 +27,7 @@ use crate::mistake::NodeMistake;
 use crate::resp::commands::connection::credentials_in;
 use crate::resp::commands::context::{ClientState, Command, Handler, Queued};
 use crate::resp::commands::sentinel;
-use crate::resp::commands::table::{COMMANDS, stand_in_for};
+use crate::resp::commands::table::COMMANDS;
 use crate::resp::cross_slot;
 use crate::resp::parse::Parser;
 use crate::resp::pipeline::split::{Parts, SplitCommand, lacks_last_value};
@@ -201,7 +200,7 @@ impl Checks<'_> {
     ///
     /// A gateway learns the level from periodic reports, so it may not know of a recent raise, and knows no level just
     /// after its start. It therefore fetches a current report before it refuses a command.
-    fn check_feature_level(&self, command: &mut ParsedCommand) -> Verdict {
+    fn check_feature_level(&self, command: &ParsedCommand) -> Verdict {
         let verdict = self.check_known_level(command);
         if verdict.is_err() && self.front.role.reads_level_with_users() {
             wait_if(!self.users.has_tried(self.parser), Reason::Users)?;
@@ -210,32 +209,18 @@ impl Checks<'_> {
         verdict
     }
 
-    /// Fails if the feature level that this process knows is too low for the command. If the command has a
-    /// fallback for lower levels (see `stand_in_for`), switches to that instead.
-    fn check_known_level(&self, command: &mut ParsedCommand) -> Verdict {
+    /// Fails if the feature level that this process knows is too low for the command.
+    fn check_known_level(&self, command: &ParsedCommand) -> Verdict {
         let store = &self.front.store;
-        let is_alone = self.state.transaction.is_none();
-        if command.row.level > Level::ONE
-            && let Err(why) = store.check_level(command.row.level)
-        {
+        if let Err(why) = store.check_level(command.row.level) {
             let name = command.row.name.replace('|', " ").to_uppercase();
-            let error = CommandError::new(format!("{name} is not available: {why}"));
-            // Use the fallback only if this node is up to date. A partitioned node may not know
-            // that the cluster has reached the required level.
-            let is_sure = store.has_leader() && store.is_keeping_up();
-            command.row = stand_in_for(command.row).filter(|_| is_alone && is_sure).ok_or(error)?;
-        } else if is_alone
+            return Err(CommandError::new(format!("{name} is not available: {why}")).into());
+        }
+        if self.state.transaction.is_none()
             && command.row.name == "config|set"
             && let Err(why) = store.check_level(level_of_change(&command.arguments))
         {
             return Err(CommandError::new(format!("this setting is not available: {why}")).into());
-        } else if is_alone
-            && command.row.group == Group::Stream
-            && let level = level_of_options(command.row.name, &command.arguments)
-            && level > command.row.level
-            && let Err(why) = store.check_level(level)
-        {
-            return Err(CommandError::new(format!("this option is not available: {why}")).into());
         }
         Ok(())
     }

@@ -7,7 +7,6 @@
 
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::Batch;
 use oarlock_keyspace::commands::{Arguments, CommandError, Planned};
 use oarlock_keyspace::reply::Writer;
 
@@ -103,9 +102,7 @@ impl PipelineBuilder {
         };
 
         let offset = if commands.is_empty() { parser.begun() } else { self.offset };
-        fits && state.mute == Mute::No
-            && self.rejection_at(offset, state).is_none()
-            && front.store.known_level() >= Batch::LEVEL_OF_LINKS
+        fits && state.mute == Mute::No && self.rejection_at(offset, state).is_none()
     }
 
     /// Like [`push`](Self::push), for the plain transaction whose `EXEC` is at `offset`.

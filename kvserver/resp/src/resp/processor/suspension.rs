@@ -24,8 +24,8 @@ use super::pending::{ParsedCommand, Pending};
 use super::subscribing::{self, ATTEMPT_MAX};
 use super::wait::{Activity, Reason, Wait};
 use super::{
-    CommandProcessor, Next, TimeSlice, back_pressure, checks, client_pause, failover, level_note,
-    login, observe, pipelining, replies,
+    CommandProcessor, Next, TimeSlice, back_pressure, checks, client_pause, failover, login,
+    observe, pipelining, replies,
 };
 use crate::error::{ExecuteError, REQUEST_BYTES_MAX};
 use crate::mistake::NodeMistake;
@@ -351,9 +351,7 @@ impl CommandProcessor {
         out: &mut Vec<u8>,
     ) -> Option<StoreRequest> {
         let result = result.map(|answers| self.state.note_answers(answers));
-        let result = result.as_deref().map_err(|error| *error);
-        let noted = result.ok().and_then(|it| level_note::added_to(it, &*self.front.store));
-        let mut result = noted.as_deref().map_or(result, Ok);
+        let mut result = result.as_deref().map_err(|error| *error);
 
         let InFlight { mut sent, needs_slot, .. } = self.take_in_flight();
         let answers = result.unwrap_or_default();

@@ -26,8 +26,7 @@ pub(crate) enum Question {
         is_sharded: bool,
         pattern: Option<Bytes>,
     },
-    /// Counts the nodes that reply. This variant and the following ones are sent only from feature
-    /// level 3 on.
+    /// Counts the nodes that reply.
     Presence,
     Pause {
         time: Duration,

@@ -31,8 +31,8 @@ const LONG_REPLY_BYTES_MIN: usize = 64 << 10;
 /// A process that sends requests to this node on behalf of its own clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Forwarder {
-    /// The gateway with this id. All gateways of release 0.4.0 share the id `None`.
-    Gateway(Option<u64>),
+    /// The gateway with this id.
+    Gateway(u64),
     /// The node with this id.
     Node(u64),
 }

@@ -369,9 +369,7 @@ impl KnownUsers {
     pub(in crate::resp) fn take_answer(&self, read: Read, answer: &Answer) -> bool {
         let Answer::Reply(reply) = answer else { return false };
         let newer = parse_users(reply);
-        // A store of level 1 does not know the command, and has no users.
-        if newer.is_none() && **reply != *b"$-1\r\n" && !reply.starts_with(b"-ERR unknown command")
-        {
+        if newer.is_none() && **reply != *b"$-1\r\n" {
             return false;
         }
 

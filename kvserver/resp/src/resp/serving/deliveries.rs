@@ -21,8 +21,6 @@
 //! connection of a vanished worker normally. Once the reply has been acknowledged, polling twice
 //! per second is enough to prolong such a lease.
 
-mod level_two;
-
 use std::collections::BTreeSet;
 use std::net::Shutdown;
 use std::time::{Duration, Instant};
@@ -31,7 +29,6 @@ use oarlock_keyspace::Settlement::{Confirm, HandBack, Prolong, Reset};
 use oarlock_keyspace::{Answer, Receipt};
 use socket2::SockRef;
 
-use self::level_two::ResetReplies;
 use super::settlements::Settlements;
 use crate::error::ExecuteError;
 use crate::mistake::NodeMistake;
@@ -57,7 +54,6 @@ pub(in crate::resp) struct Deliveries {
     /// Like `watched` and `next_look`, for the connections that only await a command.
     awaiting: BTreeSet<u64>,
     next_look_at_awaiting: Option<Instant>,
-    reset_replies: ResetReplies,
 }
 
 /// A connection that has left the event loop. Its socket stays open while replies are under way.
@@ -98,9 +94,6 @@ impl Deliveries {
         self.settlements.add(socket.unconfirmed.take_overdue(now), HandBack, now);
         self.settlements.add(socket.unconfirmed.take_arrived(acknowledged, now), Confirm, now);
         self.settlements.add(socket.unconfirmed.due_for_prolongation(now), Prolong, now);
-        if socket.unconfirmed.is_empty() {
-            self.reset_replies.forget(socket.unconfirmed.checksum);
-        }
 
         if socket.unconfirmed.awaits_only_command() {
             self.awaiting.insert(token);
@@ -144,19 +137,16 @@ impl Deliveries {
         let may_be_unread = unconfirmed.is_reset() && unconfirmed.is_held();
         unconfirmed.end_holds();
         if may_be_unread && !NodeMistake::ConfirmsAtReset.is_made() {
-            let checksum = unconfirmed.checksum;
             // One byte may be unacknowledged although the client has read it: see `LastByteApart`.
             let arrived_bytes = wire_bytes.min(acknowledged_bytes(&stream, wire_bytes) + 1);
-            self.on_reset(unconfirmed.take_arrived(arrived_bytes, now), checksum, now);
+            self.on_reset(unconfirmed.take_arrived(arrived_bytes, now), now);
             // Only a recently active client may have read a reply that it has not acknowledged. An
             // idle connection may have been dead for a long time, in which case the reply itself
-            // has caused the reset.
+            // has caused the reset. The client may or may not have read such a reply, so its lease is never confirmed.
             if was_active {
-                self.on_early_reset(unconfirmed.take_arrived(wire_bytes, now), now);
+                self.settlements.add(unconfirmed.take_arrived(wire_bytes, now), Reset, now);
             }
             self.settlements.add(unconfirmed.take_beyond(0), HandBack, now);
-        } else {
-            self.reset_replies.forget(unconfirmed.checksum);
         }
         self.settlements.add(unconfirmed.take_awaiting(), HandBack, now);
         self.settlements.add(unconfirmed.take_beyond(written_bytes), HandBack, now);
@@ -173,31 +163,10 @@ impl Deliveries {
     /// Settles the leases whose replies had `arrived` when their connection was reset. After a
     /// first reset, the element returns to its key. If it has already been redelivered after a
     /// reset, the lease is confirmed.
-    fn on_reset(&mut self, arrived: impl Iterator<Item = Receipt>, checksum: u32, now: Instant) {
-        let has_come_back = self.reset_replies.forget(checksum);
-        let mut is_to_be_noted = false;
+    fn on_reset(&mut self, arrived: impl Iterator<Item = Receipt>, now: Instant) {
         for receipt in arrived {
-            let settlement = match receipt.terms() {
-                Some(terms) if terms.follows_reset => Confirm,
-                Some(_) => Reset,
-                None if has_come_back => Confirm,
-                None => HandBack,
-            };
-            is_to_be_noted |= settlement == HandBack;
-            self.settlements.add(std::iter::once(receipt), settlement, now);
-        }
-        if is_to_be_noted {
-            self.reset_replies.note(checksum);
-        }
-    }
-
-    /// Settles the leases whose replies were `sent`, but not yet acknowledged by TCP when the
-    /// connection was reset. The client may or may not have read them. So no lease is confirmed:
-    /// the elements are returned, and marked as returned after a reset if the feature level
-    /// supports that.
-    fn on_early_reset(&mut self, sent: impl Iterator<Item = Receipt>, now: Instant) {
-        for receipt in sent {
-            let settlement = if receipt.terms().is_some() { Reset } else { HandBack };
+            let follows_reset = receipt.terms().is_some_and(|terms| terms.follows_reset);
+            let settlement = if follows_reset { Confirm } else { Reset };
             self.settlements.add(std::iter::once(receipt), settlement, now);
         }
     }

@@ -5,8 +5,7 @@
 //!
 //! A settlement is idempotent, so those of a failed request are sent again. The repeated
 //! settlements are not batched with commands, because their Raft group may be down, and that must
-//! not make the commands for other groups fail. The settlements that need feature level 3 are never
-//! batched with others either, because a leader may refuse the whole request for their level.
+//! not make the commands for other groups fail.
 //!
 //! No request has settlements for several groups. A slow group would delay such a request, and the other groups would
 //! return their elements meanwhile.
@@ -39,9 +38,8 @@ pub(in crate::resp) struct Settlements {
     new: Queue,
     /// The new ones, once it is known whose writes they can join.
     by_group: BTreeMap<Destination, Queue>,
-    /// The confirmations and hand-backs whose request has failed.
+    /// The settlements whose request has failed.
     failed: Queue,
-    needing_level_three: Queue,
     /// By the tokens of their requests.
     in_flight: HashMap<u64, Vec<Pending>>,
     request_count: u64,
@@ -92,12 +90,7 @@ impl Settlements {
         now: Instant,
     ) {
         let pending = receipts.map(|receipt| Pending { receipt, settlement, since: now });
-        let queue = if settlement.needs_level_three() {
-            &mut self.needing_level_three
-        } else {
-            &mut self.new
-        };
-        queue.extend(pending, now + WAIT_MAX);
+        self.new.extend(pending, now + WAIT_MAX);
     }
 
     /// Passes the settlements that are due, or that can join a write, to `batches`.
@@ -114,11 +107,8 @@ impl Settlements {
             groups.map(|(group, queue)| queue.take_due(now, batches.has_waiting_writes(*group)));
         let new: Vec<_> =
             new.filter(|due| !due.is_empty()).map(|due| (due, Sharing::Writes)).collect();
-        let unbatched: Vec<_> = [&mut self.failed, &mut self.needing_level_three]
-            .into_iter()
-            .flat_map(|queue| split_by_group(queue.take_due(now, false), &*batches.store))
-            .map(|(_, due)| (due, Sharing::None))
-            .collect();
+        let failed = split_by_group(self.failed.take_due(now, false), &*batches.store);
+        let unbatched = failed.into_values().map(|due| (due, Sharing::None));
 
         for (all, sharing) in new.into_iter().chain(unbatched) {
             for some in all.chunks(COMMANDS_MAX) {
@@ -143,17 +133,13 @@ impl Settlements {
     pub(super) fn on_result(&mut self, token: u64, is_answered: bool, now: Instant) {
         if let Some(sent) = self.in_flight.remove(&token).filter(|_| !is_answered) {
             let still_useful = sent.into_iter().filter(|pending| now < pending.since + RETRY_MAX);
-            let (needing_level_three, others): (Vec<Pending>, Vec<Pending>) =
-                still_useful.partition(|pending| pending.settlement.needs_level_three());
-            self.needing_level_three.extend(needing_level_three.into_iter(), now + RETRY_PAUSE);
-            self.failed.extend(others.into_iter(), now + RETRY_PAUSE);
+            self.failed.extend(still_useful, now + RETRY_PAUSE);
         }
     }
 
     /// When [`send`](Self::send) must be called at the latest.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let queues =
-            self.by_group.values().chain([&self.new, &self.failed, &self.needing_level_three]);
+        let queues = self.by_group.values().chain([&self.new, &self.failed]);
         queues.filter_map(|queue| queue.due).min()
     }
 
@@ -190,9 +176,10 @@ mod tests {
     use serde::de::value::{Error, SeqDeserializer};
 
     use super::*;
-    use crate::resp::Done;
+    use crate::error::BatchDone;
     use crate::resp::event_queue::EventQueue;
     use crate::resp::event_queue::poller::Poller;
+    use crate::resp::{BatchRequest, Done};
     use crate::status::NodeStatus;
 
     fn receipt_in(slot: u8) -> Receipt {
@@ -204,6 +191,8 @@ mod tests {
 
     impl Store for TwoGroups {
         fn execute_with(&self, _: Vec<Op>, _: Done) {}
+
+        fn execute_batch(&self, _: BatchRequest, _: BatchDone) {}
 
         fn destination_of(&self, ops: &[Op]) -> Destination {
             let is_first = matches!(ops, [Op::Settle { receipt, .. }] if *receipt == receipt_in(0));
@@ -227,25 +216,5 @@ mod tests {
         let mut sizes: Vec<_> = settlements.in_flight.values().map(Vec::len).collect();
         sizes.sort_unstable();
         assert_eq!(sizes, [1, 2]);
-    }
-
-    fn waiting_in(queue: &Queue) -> Vec<Settlement> {
-        queue.waiting.iter().map(|pending| pending.settlement).collect()
-    }
-
-    #[test]
-    fn a_retried_ack_does_not_share_a_request_with_a_lease_extension() {
-        let receipt = receipt_in(0);
-        let now = Instant::now();
-        let mut settlements = Settlements::default();
-        for settlement in [Settlement::Confirm, Settlement::Prolong] {
-            let sent = vec![Pending { receipt, settlement, since: now }];
-            settlements.in_flight.insert(FIRST_TOKEN, sent);
-            settlements.on_result(FIRST_TOKEN, false, now);
-        }
-        settlements.add(std::iter::once(receipt), Settlement::Prolong, now);
-
-        assert_eq!(waiting_in(&settlements.failed), [Settlement::Confirm]);
-        assert_eq!(waiting_in(&settlements.needing_level_three), [Settlement::Prolong; 2]);
     }
 }

@@ -18,7 +18,6 @@ fn port_with_eviction_behind(threads: usize) -> Port {
         RespOptions { clients_bytes_max: 32 * MIB, threads, ..RespOptions::default() },
         None,
     );
-    port.store.state.lock().machine.raise_level(Level::HIGHEST);
     let commands = set('v', MIB) + "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru\r\n";
     exchange(&mut connect(&port), &commands, "+OK\r\n+OK\r\n");
     port.store.state.lock().is_eviction_behind = true;
@@ -150,7 +149,7 @@ fn a_write_that_may_be_split_waits_for_eviction_in_the_group_of_any_of_its_keys(
 
     for write in [format!("MULTI\r\n{mset}EXEC\r\n"), mset, sets] {
         for (key_behind, is_sent) in [("a", false), ("b", false), ("c", true)] {
-            let mut admin = TestClient::at_highest_level();
+            let mut admin = TestClient::new();
             admin.send_lines("CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");
             let slot = oarlock_keyspace::key_slot(key_behind.as_bytes());
             admin.store.state.lock().only_slot_behind = Some(slot);

@@ -22,8 +22,7 @@ struct Stepped {
 
 impl Stepped {
     fn new(options: &str) -> Self {
-        let other = TestClient::at_highest_level();
-        other.store.state.lock().keeps_batches = true;
+        let other = TestClient::new();
         let handle =
             ClientHandle { events: EventQueue::new(Poller::new().unwrap()).into(), token: 0 };
         let client = other.front.add_client(None, Some(handle)).unwrap();
@@ -119,7 +118,7 @@ fn a_writer_at_a_node_that_lags_gets_its_reply_together_with_an_invalidation() {
 
 #[virtual_time::test]
 fn a_write_of_a_key_that_another_connection_caches_is_answered_after_its_invalidation() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let [mut tracker, mut writer] = [&port; 2].map(Client::of);
     tracker.ask("HELLO 3; CLIENT TRACKING ON; GET k");
     port.store.state.lock().catching_up = Some(Vec::new());
@@ -137,7 +136,7 @@ fn a_write_of_a_key_that_another_connection_caches_is_answered_after_its_invalid
 #[virtual_time::test]
 fn a_write_before_a_postponed_command_is_answered_after_its_invalidation() {
     for catches_up in [true, false] {
-        let port = Port::at_highest_level(1);
+        let port = Port::with_event_loops(1);
         let [mut tracker, mut writer] = [&port; 2].map(Client::of);
         tracker.ask("HELLO 3; CLIENT TRACKING ON; GET k");
         port.store.state.lock().catching_up = Some(Vec::new());
@@ -171,7 +170,7 @@ fn a_write_before_a_postponed_command_is_answered_after_its_invalidation() {
 
 #[virtual_time::test]
 fn a_part_of_a_pipeline_that_has_executed_no_write_needs_no_fence() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let [mut tracker, mut writer] = [&port; 2].map(Client::of);
     tracker.ask("HELLO 3; CLIENT TRACKING ON; GET k");
     port.store.state.lock().catching_up = Some(Vec::new());
@@ -237,7 +236,7 @@ fn tracking_that_begins_inside_a_transaction_drops_its_reads() {
 
 #[virtual_time::test]
 fn a_subscriber_gets_the_keys_of_each_prefix_until_it_leaves() {
-    let port = Port::at_highest_level(2);
+    let port = Port::with_event_loops(2);
     let [mut target, mut narrow, mut wide, mut writer] = [&port; 4].map(Client::of);
     let id = target.ask("CLIENT ID").replace(':', "");
     target.ask("SUBSCRIBE __redis__:invalidate");
@@ -303,7 +302,7 @@ fn a_table_far_above_its_limit_is_dropped_at_once_and_named_afterwards() {
 
 #[virtual_time::test]
 fn a_waiting_tracking_client_that_does_not_read_gets_a_full_invalidation() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let [mut tracker, mut writer] = [&port; 2].map(Client::of);
     tracker.ask("HELLO 3; CLIENT TRACKING ON BCAST");
     tracker.send("BLPOP q 0");

@@ -241,10 +241,6 @@ fn a_transaction_too_large_is_not_executed() {
     assert!(replies.starts_with("+QUEUED\r\n+QUEUED\r\n-ERR the transaction exceeds"), "{replies}");
     let error = client.send_lines("EXEC");
     assert!(error.starts_with("-EXECABORT") && error.contains("exceeds 8388608 bytes"), "{error}");
-
-    client.store.state.lock().level_obstacle = Some("node 3 holds".to_owned());
-    let replies = client.send(format!("MULTI\r\n{}EXEC\r\n", set.repeat(3)).as_bytes()).0;
-    assert!(replies.ends_with("because of previous errors.\r\n"), "{replies}");
     assert_eq!(client.requests(), [0; 0]);
 }
 

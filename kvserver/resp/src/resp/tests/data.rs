@@ -209,7 +209,7 @@ fn restore_takes_dumps_of_this_store_and_of_redis() {
 
 #[virtual_time::test]
 fn several_keys_are_set_with_one_expiry_or_not_at_all() {
-    TestClient::at_highest_level().check_dialogue(
+    TestClient::new().check_dialogue(
         "MSETEX 2 a 1 b 2 NX PX 500; MSETEX 2 c 3 b 3 NX; MSETEX 2 a 3 c 3 XX; MGET a c => :1 :0 :0 *2 $1 1 $-1
          MSETEX 1 a 4 XX KEEPTTL; PTTL a; MSETEX 1 b 4; 501; MGET a b => :1 :500 :1 *2 $-1 $1 4
          MSETEX 2 a 1; MSETEX 1 a 1 GET => -ERR wrong number of key-value pairs -ERR syntax error",
@@ -218,7 +218,7 @@ fn several_keys_are_set_with_one_expiry_or_not_at_all() {
 
 #[virtual_time::test]
 fn any_member_may_be_the_first_of_a_pop() {
-    let mut client = TestClient::at_highest_level();
+    let mut client = TestClient::new();
     let mut first_of_pop =
         |_| client.send_lines("DEL s\nSADD s a b c d\nSPOP s 3").lines().nth(4).unwrap().to_owned();
     let firsts: std::collections::BTreeSet<_> = (0..100).map(&mut first_of_pop).collect();
@@ -227,7 +227,7 @@ fn any_member_may_be_the_first_of_a_pop() {
 
 #[virtual_time::test]
 fn rules_may_name_what_other_servers_have_and_a_missing_command_says_why() {
-    TestClient::at_highest_level().check_dialogue(
+    TestClient::new().check_dialogue(
         "ACL SETUSER a alldbs -@array -xackdel -client|pause +select|0 (~a +get alldbs) => +OK
          ACL SETUSER a -config|sett => -ERR Error in ACL SETUSER modifier '-config|sett': Unknown command or category name in ACL
          shutdown => -ERR unknown command 'shutdown', with args beginning with: Oarlock lacks it: a node stops at SIGTERM

@@ -20,28 +20,19 @@ use crate::resp::serving::deliveries::Deliveries;
 const LONG_BYTES: usize = 24 << 10;
 const RECEIVE_BYTES: usize = 4 << 10;
 
-/// A port whose list `q` has `jobs`, and on which all pops note deliveries.
-fn port_with(jobs: &[&str]) -> Port {
-    port_at(Level::TWO, jobs)
-}
-
 /// Like [`port_with`], but a lease is confirmed only if the worker sends another command within
 /// `timeout` seconds.
 fn port_awaiting_commands(jobs: &[&str], timeout: u32) -> Port {
-    let port = port_at(Level::THREE, jobs);
+    let port = port_with(jobs);
     let mut set = redis::cmd("CONFIG");
     set.arg(&["SET", "confirm-pops", "next-command", "confirm-pops-timeout"]).arg(timeout);
     set.exec(&mut port.redis("")).unwrap();
     port
 }
 
-fn port_at(level: oarlock_keyspace::Level, jobs: &[&str]) -> Port {
+/// A port whose list `q` has `jobs`, and on which all pops take leases.
+fn port_with(jobs: &[&str]) -> Port {
     let port = Port::with_one_event_loop();
-    let mut state = port.store.state.lock();
-    state.keeps_batches = true;
-    state.machine.raise_level(level);
-    drop(state);
-
     let mut setup = redis::pipe();
     setup.cmd("CONFIG").arg(&["SET", "redeliver-pops", "all"]).rpush("q", jobs);
     setup.exec(&mut port.redis("")).unwrap();
@@ -185,7 +176,7 @@ fn a_pop_without_room_for_its_delivery_sleeps_until_there_is_room_and_small_pops
 fn a_pop_without_room_for_its_delivery_never_times_out_with_nil() {
     const REFUSAL: &str = "-TRYAGAIN too many popped elements";
 
-    let port = port_at(Level::THREE, &["small"]);
+    let port = port_with(&["small"]);
     let receipt = fill_deliveries(&port);
     exchange(&mut port.connect(), "BLPOP large 0.05\r\n", REFUSAL);
 
@@ -324,23 +315,21 @@ fn a_tcp_reset_with_the_reply_unread_requeues_the_job() {
 
 #[virtual_time::test]
 fn a_job_is_not_redelivered_forever_if_its_workers_always_close_with_a_tcp_reset() {
-    for level in [Level::TWO, Level::THREE] {
-        let port = port_at(level, &["job"]);
-        let mut runs = 0;
-        while len_when_settled(&port) > 0 {
-            runs += 1;
-            assert!(runs <= 2, "the job runs for the third time");
-            drop(worker_that_resets(&port));
-        }
-        assert!(runs > 0);
+    let port = port_with(&["job"]);
+    let mut runs = 0;
+    while len_when_settled(&port) > 0 {
+        runs += 1;
+        assert!(runs <= 2, "the job runs for the third time");
+        drop(worker_that_resets(&port));
     }
+    assert!(runs > 0);
 }
 
 #[virtual_time::test]
 fn a_job_is_not_redelivered_forever_if_its_workers_reset_before_a_delayed_tcp_ack() {
     for len in [3, 1000, 60_000] {
         let job = "j".repeat(len);
-        let port = port_at(Level::THREE, &[&job]);
+        let port = port_with(&[&job]);
         let mut runs = 0;
         while len_when_settled(&port) > 0 {
             runs += 1;
@@ -365,7 +354,7 @@ fn worker_that_resets(port: &Port) -> TcpStream {
 
 #[virtual_time::test]
 fn a_tcp_reset_does_not_confirm_a_job_because_an_identical_one_was_requeued() {
-    let port = port_at(Level::THREE, &["job", "job"]);
+    let port = port_with(&["job", "job"]);
     // If the test machine stalled for longer than `HOLD_MAX`, the node may correctly have confirmed
     // the lease. So check only if it did not.
     let returns_to = |workers: usize, expected| {

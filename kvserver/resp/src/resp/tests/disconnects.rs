@@ -590,7 +590,7 @@ fn idle_time_of_the_port_or_of_a_new_connection_does_not_make_the_first_write_la
 #[virtual_time::test]
 fn a_client_that_has_outlasted_a_long_wait_may_close_its_side_after_a_later_write() {
     for slow_command in ["INCR other", "GET other", "BLPOP other 5"] {
-        let port = Port::at_highest_level(1);
+        let port = Port::with_event_loops(1);
         port.store.state.lock().delay = Some(LATE_AFTER);
         let mut client = Client::of(&port);
         client.ask(slow_command);

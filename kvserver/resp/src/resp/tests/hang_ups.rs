@@ -11,7 +11,7 @@ fn no_leader() -> ExecuteError {
 
 /// A client that has sent `greeting`, and whose node then loses its leader.
 fn client(greeting: &str, was_master: bool) -> TestClient {
-    let mut client = TestClient::at_highest_level();
+    let mut client = TestClient::new();
     if was_master {
         client.front.master.note_referral(std::time::Instant::now());
     }
@@ -79,7 +79,7 @@ fn the_hang_up_waits_for_the_end_of_a_pipeline_whose_beginning_may_be_executed()
 #[virtual_time::test]
 fn redis_py_that_reconnects_to_a_former_master_is_disconnected_again() {
     let returned = || {
-        let mut client = TestClient::at_highest_level();
+        let mut client = TestClient::new();
         let long_ago = client.front.started.checked_sub(Duration::from_millis(2500)).unwrap();
         client.front.master.note_referral(long_ago);
         client.send_lines(PYTHON);

@@ -5,36 +5,22 @@ use std::fmt::Write as _;
 use super::*;
 use crate::resp::processor::{CommandProcessor, Next};
 
-/// A client of a store at `level` that is given batches.
-fn client_at(level: oarlock_keyspace::Level) -> TestClient {
-    let client = TestClient::new();
-    let mut state = client.store.state.lock();
-    state.keeps_batches = true;
-    state.index += 1;
-    state.machine.raise_level(level);
-    drop(state);
-    client
-}
-
 #[virtual_time::test]
-fn a_pipeline_is_one_request_as_soon_as_the_level_allows() {
-    use oarlock_keyspace::Level;
-    for (level, transactions, mixed) in [(Level::TWO, 50, 1), (Level::THREE, 1, 1)] {
-        let mut client = client_at(level);
-        let replies = client.send_lines(&"MULTI\nINCR n\nEXPIRE n 60\nEXEC\n".repeat(50));
-        let mut expected = String::new();
-        (1..=50).for_each(|n| {
-            write!(expected, "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:{n}\r\n:1\r\n").unwrap();
-        });
-        assert_eq!(replies, expected);
-        assert_eq!(client.requests().len(), transactions, "level {level}");
+fn a_pipeline_is_one_request() {
+    let mut client = TestClient::new();
+    let replies = client.send_lines(&"MULTI\nINCR n\nEXPIRE n 60\nEXEC\n".repeat(50));
+    let mut expected = String::new();
+    (1..=50).for_each(|n| {
+        write!(expected, "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:{n}\r\n:1\r\n").unwrap();
+    });
+    assert_eq!(replies, expected);
+    assert_eq!(client.requests().len(), 1);
 
-        assert_eq!(
-            client.send_lines(&"SET k v\nGET k\n".repeat(100)),
-            "+OK\r\n$1\r\nv\r\n".repeat(100)
-        );
-        assert_eq!(client.requests().len(), mixed, "level {level}");
-    }
+    assert_eq!(
+        client.send_lines(&"SET k v\nGET k\n".repeat(100)),
+        "+OK\r\n$1\r\nv\r\n".repeat(100)
+    );
+    assert_eq!(client.requests().len(), 1);
 }
 
 /// A script that is too slow to run without the slow-command slot, so the store postpones it and
@@ -45,7 +31,7 @@ const LONG_SCRIPT: &str = "EVAL \"for i = 1, 1500000 do end return redis.call('i
 #[virtual_time::test]
 #[cfg(feature = "scripts")]
 fn nothing_overtakes_a_postponed_command_of_its_pipeline() {
-    let mut client = client_at(Level::THREE);
+    let mut client = TestClient::new();
     let replies = client
         .send_lines(&format!("MULTI\nINCR n\n{LONG_SCRIPT}\nEXEC\nINCR n\nMULTI\nINCR n\nEXEC"));
     assert_eq!(replies.replace("\r\n", " "), "+OK +QUEUED +QUEUED *2 :1 :2 :3 +OK +QUEUED *1 :4 ");
@@ -91,9 +77,9 @@ fn commands_get_the_same_replies_however_they_arrive() {
             |_| if random.u8(..6) > 0 { random.choice(usual) } else { random.choice(rare) };
         let lines: Vec<&str> = (0..50).filter_map(&mut line).collect();
 
-        let mut one_by_one = client_at(Level::THREE);
+        let mut one_by_one = TestClient::new();
         let expected: String = lines.iter().map(|line| one_by_one.send_lines(line)).collect();
-        let mut together = client_at(Level::THREE);
+        let mut together = TestClient::new();
         let bytes = lines.join("\n") + "\n";
         let pieces = bytes.as_bytes().chunks(random.usize(20..600));
         let replies: String = pieces.map(|piece| together.send(piece).0).collect();
@@ -104,7 +90,7 @@ fn commands_get_the_same_replies_however_they_arrive() {
 #[virtual_time::test]
 #[cfg(feature = "scripts")]
 fn the_rest_of_a_pipeline_is_not_logged_again_for_each_postponed_command() {
-    let mut client = client_at(Level::THREE);
+    let mut client = TestClient::new();
     let long_commands = format!("{LONG_SCRIPT}\n").repeat(20);
     let replies =
         client.send_lines(&(long_commands + &"MULTI\nINCR n\nINCR n\nINCR n\nEXEC\n".repeat(300)));
@@ -119,7 +105,7 @@ fn the_rest_of_a_pipeline_is_not_logged_again_for_each_postponed_command() {
 fn a_transaction_whose_results_did_not_all_fit_is_read_again_as_a_whole() {
     let value = |text: &str| Answer::Bytes(text.into());
     let too_large = || Answer::Error(oarlock_keyspace::OpError::AnswerTooLarge);
-    let front = client_at(Level::HIGHEST).front;
+    let front = TestClient::new().front;
     let mut processor =
         CommandProcessor::new(Arc::clone(&front), front.add_client(None, None).unwrap());
     let mut out = Vec::new();

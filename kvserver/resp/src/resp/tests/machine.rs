@@ -22,16 +22,13 @@ pub(super) struct TestMachine {
 impl Default for TestMachine {
     fn default() -> Self {
         let mut keyspace = Keyspace::default();
+        keyspace.raise_level(Level::HIGHEST);
         keyspace.activity.is_on = true;
         Self { keyspace, audience: Audience::default() }
     }
 }
 
 impl TestMachine {
-    pub(super) fn raise_level(&mut self, level: Level) {
-        self.keyspace.raise_level(level);
-    }
-
     pub(super) fn key_counts(&self) -> KeyCounts {
         let mut counts = KeyCounts::default();
         counts.set_data(self.keyspace.tree.counted());

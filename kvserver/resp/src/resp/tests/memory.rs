@@ -176,7 +176,7 @@ fn idle_connections_keep_no_large_buffers() {
 
 #[virtual_time::test]
 fn smaller_replies_to_gateways_do_not_starve_a_discarded_large_one() {
-    let gateway = Forwarder::Gateway(None);
+    let gateway = Forwarder::Gateway(2);
     let options = RespOptions { clients_bytes_max: 32 * MIB, ..RespOptions::default() };
     let budget = Arc::clone(TestClient::with(options).front.reply_budget());
     let meter = budget.meter();
@@ -193,7 +193,7 @@ fn smaller_replies_to_gateways_do_not_starve_a_discarded_large_one() {
 
 #[virtual_time::test]
 fn a_backlog_throttles_only_the_forwarders_whose_requests_were_rejected() {
-    let [slow, healthy] = [Forwarder::Node(1), Forwarder::Gateway(Some(1))];
+    let [slow, healthy] = [Forwarder::Node(1), Forwarder::Gateway(1)];
     let options = RespOptions { clients_bytes_max: 32 * MIB, ..RespOptions::default() };
     let budget = Arc::clone(TestClient::with(options).front.reply_budget());
     let meter = budget.meter();

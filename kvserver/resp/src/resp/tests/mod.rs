@@ -15,7 +15,6 @@ mod line_client;
 mod machine;
 mod memory;
 mod other_nodes;
-mod own_store;
 mod pipelines;
 mod port;
 #[cfg(feature = "scripts")]
@@ -32,11 +31,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oarlock_keyspace::{Answer, Answers};
 use oarlock_raft::PeerId;
 use parking_lot::Mutex;
 
 use self::machine::TestMachine;
 use super::*;
+use crate::error::{BatchResult, ExecuteError};
 use crate::status::{MemberRole, MemberStatus, NodeRole};
 
 /// A store of one state machine without Raft. A test can make its requests fail, or delay them.
@@ -83,12 +84,8 @@ struct TestState {
     listens_on_all: bool,
     has_two_groups: bool,
     pause_end: Option<Instant>,
-    /// Whether a request keeps its batch, as in a real store of level 2.
-    keeps_batches: bool,
-    /// The reason why the store cannot raise its feature level.
+    /// The reason why the store refuses the commands above feature level 1.
     level_obstacle: Option<String>,
-    /// The highest level to which `level_obstacle` does not apply.
-    unobstructed_level: Option<Level>,
 }
 
 impl Store for TestStore {
@@ -126,11 +123,10 @@ impl Store for TestStore {
         thread.expect("the test can start a thread");
     }
 
-    fn execute_shared(&self, mut ops: Vec<Op>, batch: Batch, done: Done) {
-        if self.state.lock().keeps_batches {
-            ops.push(Op::Batch(batch));
-        }
-        self.execute_with(ops, done);
+    fn execute_batch(&self, request: BatchRequest, done: BatchDone) {
+        let BatchRequest { mut ops, batch, .. } = request;
+        ops.push(Op::Batch(batch));
+        self.execute_with(ops, Box::new(|result| done(BatchResult::Whole(result))));
     }
 
     fn settings(&self) -> oarlock_keyspace::Settings {
@@ -160,14 +156,7 @@ impl Store for TestStore {
     }
 
     fn check_level(&self, needed: Level) -> Result<(), String> {
-        let state = self.state.lock();
-        let is_obstructed = Some(needed) > state.unobstructed_level;
-        state.level_obstacle.clone().filter(|_| is_obstructed).map_or(Ok(()), Err)
-    }
-
-    fn known_level(&self) -> oarlock_keyspace::Level {
-        let state = self.state.lock();
-        if state.keeps_batches { state.machine.keyspace.level() } else { Level::ONE }
+        self.state.lock().level_obstacle.clone().filter(|_| needed > Level::ONE).map_or(Ok(()), Err)
     }
 
     fn listeners(&self) -> Option<Arc<Listeners>> {
@@ -220,6 +209,12 @@ impl Store for TestStore {
 }
 
 impl TestStore {
+    fn execute(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {
+        let (promise, awaited) = oarlock_rpc::promise();
+        self.execute_with(ops, Box::new(move |result| promise.keep(result)));
+        awaited.wait().unwrap()
+    }
+
     /// Executes a request on the calling thread, unless the test has queued a failure.
     fn execute_now(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {
         let mut state = self.state.lock();
@@ -230,14 +225,15 @@ impl TestStore {
         }
         if std::mem::take(&mut state.postpones_last) {
             drop(state);
-            let mut answers = self.execute_now(ops[..ops.len() - 1].to_vec())?.to_vec();
+            let mut answers =
+                self.execute_now(Batch::split(&ops).0.split_last().unwrap().1.to_vec())?.to_vec();
             answers.push(oarlock_keyspace::Answer::Error(oarlock_keyspace::OpError::Deferred));
             return Ok(answers.into());
         }
         if let Some(error) = state.failures.pop_front() {
             return Err(error);
         }
-        state.requests.push(ops.len());
+        state.requests.push(Batch::split(&ops).0.len());
 
         let passed = state.passed;
         if ops.iter().all(Op::is_read) {
@@ -266,20 +262,6 @@ impl TestClient {
         let front = FrontEnd::new(Arc::clone(&store) as Arc<dyn Store>, options);
         let connection = front.connect().unwrap();
         Self { store, connection, front }
-    }
-
-    /// A client of a store at the highest level.
-    fn at_highest_level() -> Self {
-        Self::new().raised()
-    }
-
-    /// Raises the level of this client's new store to the highest.
-    fn raised(self) -> Self {
-        let mut state = self.store.state.lock();
-        state.index += 1;
-        state.machine.raise_level(Level::HIGHEST);
-        drop(state);
-        self
     }
 
     /// Sends each line as an inline command, and returns all replies.

@@ -63,7 +63,6 @@ impl Pair {
         let routes = <[Arc<Route>; 2]>::default();
         let ports = [0, 1].map(|nth| {
             let store = Arc::new(TestStore::default());
-            store.state.lock().machine.raise_level(Level::HIGHEST);
             let front = FrontEnd::new(Arc::clone(&store) as _, RespOptions::default());
             let service = Exchange::new(PeerId(nth as u64 + 1), Arc::clone(&front));
             *routes[nth].service.lock() = Some(service);

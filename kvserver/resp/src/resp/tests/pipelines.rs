@@ -113,11 +113,11 @@ impl Store for PreparedStore {
         unreachable!("the front end sends batches");
     }
 
-    fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
+    fn execute_batch(&self, BatchRequest { ops, batch, .. }: BatchRequest, done: BatchDone) {
         let keys =
             ops.iter().flat_map(oarlock_keyspace::keys_of).flatten().map(|byte| char::from(*byte));
         self.asked.lock().push((keys.collect(), batch.takes_turn));
-        done(self.results.lock().pop_front().unwrap().map(Into::into));
+        done(BatchResult::Whole(self.results.lock().pop_front().unwrap().map(Into::into)));
     }
 
     /// Capital letters are keys of a second group.
@@ -125,10 +125,6 @@ impl Store for PreparedStore {
         crate::resp::Destination::Group(
             oarlock_keyspace::keys_of(&ops[0])[0][0].is_ascii_uppercase().into(),
         )
-    }
-
-    fn known_level(&self) -> oarlock_keyspace::Level {
-        Level::HIGHEST
     }
 
     fn status(&self) -> NodeStatus {

@@ -29,11 +29,9 @@ impl Port {
         Self::open(RespOptions { threads: 1, ..RespOptions::default() }, None)
     }
 
-    /// A port with so many event loops, whose store has all commands.
-    pub(super) fn at_highest_level(threads: usize) -> Self {
-        let port = Self::open(RespOptions { threads, ..RespOptions::default() }, None);
-        port.store.state.lock().machine.raise_level(Level::HIGHEST);
-        port
+    /// A port with so many event loops.
+    pub(super) fn with_event_loops(threads: usize) -> Self {
+        Self::open(RespOptions { threads, ..RespOptions::default() }, None)
     }
 
     pub(super) fn connect(&self) -> TcpStream {

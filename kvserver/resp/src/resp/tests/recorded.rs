@@ -65,7 +65,7 @@ fn cases(recording: &Recording) -> Vec<Case> {
 /// Sends the commands of `case` in pipelines of `pipeline_len`, and describes the first reply that
 /// differs from the recorded one. Later replies may differ only because of that one.
 fn replay(case: &Case, pipeline_len: usize) -> Result<(), String> {
-    let mut client = TestClient::at_highest_level();
+    let mut client = TestClient::new();
     client.send_lines(&format!("HELLO {}", case.protocol));
 
     for pipeline in case.exchanges.chunks(pipeline_len) {

@@ -7,7 +7,7 @@ use super::*;
 const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 
 fn client() -> TestClient {
-    TestClient::at_highest_level()
+    TestClient::new()
 }
 
 /// A client of a store that holds `a`, `b` and `lock`, and is above its `maxmemory`.
@@ -73,8 +73,7 @@ fn a_held_level_refuses_config_set_before_the_log() {
     client.store.state.lock().level_obstacle = Some("node 3 is behind".to_owned());
     client.check_dialogue(
         "CONFIG SET maxmemory 7 => -ERR CONFIG SET is not available: node 3 is behind
-         MULTI; CONFIG SET maxmemory 7; EXEC => +OK -ERR CONFIG SET is not available: node 3 is behind -EXECABORT Transaction discarded because of previous errors.
-         CONFIG GET maxmemory => *2 $9 maxmemory $1 0",
+         MULTI; CONFIG SET maxmemory 7; EXEC => +OK -ERR CONFIG SET is not available: node 3 is behind -EXECABORT Transaction discarded because of previous errors.",
     );
     assert_eq!(client.requests(), []);
 }
@@ -195,30 +194,6 @@ mod scripts {
         ] {
             check_script(&mut client, &format!("return redis.call({call})"), &error);
         }
-    }
-
-    #[virtual_time::test]
-    fn errors_of_level_1_for_what_level_2_has_name_the_node_that_holds_the_level() {
-        let mut client = TestClient::new();
-        let hset = "EVAL \"return redis.call('hset', 'h', 'a', 1)\" 0";
-        let unknown = client.send_lines(hset);
-        assert!(unknown.ends_with("on @user_script:1.\r\n"), "{unknown}");
-
-        client.store.state.lock().level_obstacle = Some("node 3 holds".to_owned());
-        let noted = unknown.replace("\r\n", " It may need level 2, and node 3 holds\r\n");
-        assert_eq!(client.send_lines(hset), noted);
-        let replies = client.send_lines(&format!("MULTI\nINCR n\n{hset}\nEXEC"));
-        assert!(replies.ends_with(&format!("*2\r\n:1\r\n{noted}")), "{replies}");
-        assert_eq!(client.send_lines("EVAL \"return {err = 'ERR mine'}\" 0"), "-ERR mine\r\n");
-
-        // The payload of a list with the element `a`.
-        assert_eq!(
-            client.send_lines(
-                r#"RESTORE list 0 "\x01\x01\x01\x61\x06\x00\x63\x5d\x3a\x13\x78\x95\xd8\xf1""#
-            ),
-            "-ERR Bad data format: only strings can be restored. It may need level 2, and node 3 \
-             holds\r\n"
-        );
     }
 
     #[virtual_time::test]

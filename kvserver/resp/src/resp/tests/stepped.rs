@@ -116,7 +116,7 @@ fn an_error_that_clients_retry_rejects_the_commands_in_the_backlog_too() {
 #[virtual_time::test]
 fn a_pop_is_not_retried_if_its_user_loses_the_permission_during_an_attempt() {
     for change in ["ACL DELUSER eve", "ACL SETUSER eve resetkeys"] {
-        let mut admin = TestClient::at_highest_level();
+        let mut admin = TestClient::new();
         admin.check_dialogue("ACL SETUSER eve on >e ~* +@all; RPUSH q job => +OK :1");
         let (_client, mut socket) = connect(&admin.front);
         let now = Instant::now();
@@ -135,7 +135,7 @@ fn a_pop_is_not_retried_if_its_user_loses_the_permission_during_an_attempt() {
 #[virtual_time::test]
 fn a_subscription_gets_no_error_but_waits_or_leaves_a_node_without_a_leader() {
     for has_no_leader in [false, true] {
-        let TestClient { front, store, .. } = TestClient::at_highest_level();
+        let TestClient { front, store, .. } = TestClient::new();
         store.state.lock().catching_up = Some(Vec::new());
         store.state.lock().has_no_leader = has_no_leader;
         let handle =
@@ -159,7 +159,7 @@ fn a_subscription_gets_no_error_but_waits_or_leaves_a_node_without_a_leader() {
 
 #[virtual_time::test]
 fn a_consumer_waits_on_if_the_write_of_its_idle_time_is_refused() {
-    let mut admin = TestClient::at_highest_level();
+    let mut admin = TestClient::new();
     admin.check_dialogue("XGROUP CREATE s g 0 MKSTREAM; XGROUP CREATECONSUMER s g c => +OK :1");
     admin.store.state.lock().passed = Duration::from_secs(60);
     let (_client, mut socket) = connect(&admin.front);
@@ -180,7 +180,7 @@ fn a_consumer_waits_on_if_the_write_of_its_idle_time_is_refused() {
 
 #[virtual_time::test]
 fn the_fence_after_the_last_write_of_an_evicted_client_ends() {
-    let TestClient { front, store, .. } = TestClient::at_highest_level();
+    let TestClient { front, store, .. } = TestClient::new();
     let handle = ClientHandle { events: EventQueue::new(Poller::new().unwrap()).into(), token: 0 };
     let (_tracker_end, mut tracker) = connect_with(&front, Some(handle));
     let now = Instant::now();

@@ -37,7 +37,7 @@ impl Port {
 
 #[virtual_time::test]
 fn a_message_reaches_the_matching_subscribers_of_every_event_loop() {
-    let port = Port::at_highest_level(3);
+    let port = Port::with_event_loops(3);
     let mut by_name = port.subscriber("subscribe", "news");
     let mut by_pattern = port.subscriber("psubscribe", "n*");
     let mut by_shard = port.subscriber("ssubscribe", "news");
@@ -59,7 +59,7 @@ fn a_message_reaches_the_matching_subscribers_of_every_event_loop() {
 
 #[virtual_time::test]
 fn the_subscribed_mode_lasts_until_the_last_subscription_ends() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     for (command, reply) in
         [("UNSUBSCRIBE", array("unsubscribe c :0")), ("RESET", "+RESET\r\n".to_owned())]
     {
@@ -73,7 +73,7 @@ fn the_subscribed_mode_lasts_until_the_last_subscription_ends() {
 
 #[virtual_time::test]
 fn in_resp3_a_subscriber_gives_any_command_and_gets_its_reply_first() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let mut client = port.connect();
     exchange(
         &mut client,
@@ -90,7 +90,7 @@ fn in_resp3_a_subscriber_gives_any_command_and_gets_its_reply_first() {
 
 #[virtual_time::test]
 fn a_new_subscriber_gets_nothing_that_its_node_had_to_catch_up_with() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let _keeps_the_feed_open = port.subscriber("subscribe", "other");
     port.store.state.lock().catching_up = Some(Vec::new());
     let mut client = port.connect();
@@ -108,7 +108,7 @@ fn a_new_subscriber_gets_nothing_that_its_node_had_to_catch_up_with() {
 
 #[virtual_time::test]
 fn a_snapshot_closes_the_subscribers_after_the_messages_before_it() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let subscriber = port.subscriber("subscribe", "c");
     let mut publisher = port.connect();
     exchange(&mut publisher, "PUBLISH c before\r\n", ":1\r\n");
@@ -123,7 +123,6 @@ fn a_subscriber_that_reads_nothing_is_disconnected() {
     let limits = [(1 << 30, "dropped_clients_gap"), (16 << 20, "dropped_clients_memory")];
     for (clients_bytes_max, counter) in limits {
         let port = Port::open(RespOptions { clients_bytes_max, ..RespOptions::default() }, None);
-        port.store.state.lock().machine.raise_level(Level::HIGHEST);
         let _slow = port.subscriber("subscribe", "c");
 
         let mut publisher = port.redis("");
@@ -146,7 +145,7 @@ fn psubscribe(port: &Port, patterns: &[String]) -> TcpStream {
 #[virtual_time::test]
 fn the_patterns_of_a_client_and_of_a_node_are_limited() {
     for (count, len) in [(4096, 8), (256, 1024)] {
-        let port = Port::at_highest_level(1);
+        let port = Port::with_event_loops(1);
         let patterns = |client: usize| -> Vec<String> {
             (0..count).map(|it| format!("{:0len$}", client * count + it)).collect()
         };
@@ -164,7 +163,7 @@ fn the_patterns_of_a_client_and_of_a_node_are_limited() {
 
 #[virtual_time::test]
 fn a_pattern_matches_whatever_it_ends_with() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let patterns = ["news", "*ws", "ne?s", "new\\s", "new[rs]", "new[rs", "*w", "x*ws"];
     let _subscriber = psubscribe(&port, &patterns.map(str::to_owned));
     exchange(&mut port.connect(), "PUBLISH news m\r\n", ":6\r\n");
@@ -178,7 +177,7 @@ fn publish(channel: &str) -> Op {
 #[test]
 #[ignore = "needs an idle machine, because a command races the matching in real time"]
 fn other_clients_are_served_while_messages_are_matched() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let mut patterns: Vec<String> = (0..1000).map(|it| format!("*:{it}:*")).collect();
     patterns.push("c*".to_owned());
     let mut subscriber = psubscribe(&port, &patterns);
@@ -202,7 +201,6 @@ fn other_clients_are_served_while_messages_are_matched() {
 fn subscribers_share_the_memory_of_long_messages() {
     let options = RespOptions { clients_bytes_max: 48 << 20, threads: 1, ..RespOptions::default() };
     let port = Port::open(options, None);
-    port.store.state.lock().machine.raise_level(Level::HIGHEST);
     let subscribers: Vec<_> = (0..20).map(|_| port.subscriber("subscribe", "c")).collect();
 
     let payload = "x".repeat(2 << 20);
@@ -220,7 +218,6 @@ fn subscribers_share_the_memory_of_long_messages() {
 fn a_publisher_waits_for_an_event_loop_that_is_behind() {
     let options = RespOptions { clients_bytes_max: 16 << 20, threads: 1, ..RespOptions::default() };
     let port = Port::open(options, None);
-    port.store.state.lock().machine.raise_level(Level::HIGHEST);
     let patterns: Vec<String> = (0..100).map(|it| format!("*:{it}:*")).collect();
     let mut subscriber = psubscribe(&port, &patterns);
 
@@ -235,14 +232,14 @@ fn a_publisher_waits_for_an_event_loop_that_is_behind() {
 
 #[virtual_time::test]
 fn shardnumsub_counts_only_the_subscribers_of_shard_channels() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let _subscribers = [port.subscriber("ssubscribe", "a"), port.subscriber("subscribe", "b")];
     exchange(&mut port.connect(), "PUBSUB SHARDNUMSUB a b\r\n", &array("a :1 b :0"));
 }
 
 #[virtual_time::test]
 fn client_list_tells_subscribers_from_normal_clients() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let _subscriber = port.subscriber("subscribe", "news");
     let mut client = port.redis("");
 

@@ -33,7 +33,7 @@ fn a_monitor_sees_the_commands_of_all_nodes_and_no_password() {
 
 #[virtual_time::test]
 fn a_monitor_sees_the_commands_of_a_transaction_only_if_that_is_executed() {
-    let port = port::Port::at_highest_level(1);
+    let port = port::Port::with_event_loops(1);
     let [mut client, mut monitor] = [&port; 2].map(Client::of);
     assert_eq!(monitor.ask("MONITOR"), "+OK");
 
@@ -53,7 +53,7 @@ fn a_monitor_sees_the_commands_of_a_transaction_only_if_that_is_executed() {
 #[virtual_time::test]
 fn a_monitor_sees_a_transaction_that_is_longer_than_its_queue() {
     const WRITES: usize = 160;
-    let port = port::Port::at_highest_level(1);
+    let port = port::Port::with_event_loops(1);
     let [mut client, mut monitor] = [&port; 2].map(Client::of);
     assert_eq!(monitor.ask("MONITOR"), "+OK");
 
@@ -72,7 +72,7 @@ fn a_monitor_sees_a_transaction_that_is_longer_than_its_queue() {
 
 #[virtual_time::test]
 fn a_pop_that_waits_times_out_during_a_pause_of_writes() {
-    let port = port::Port::at_highest_level(1);
+    let port = port::Port::with_event_loops(1);
     let [mut worker, mut admin] = [&port; 2].map(Client::of);
     worker.send("BLPOP jobs 2");
     port.wait_for_info("blocked_clients", |count| count == 1);
@@ -82,7 +82,7 @@ fn a_pop_that_waits_times_out_during_a_pause_of_writes() {
 
 #[virtual_time::test]
 fn a_monitor_that_loses_its_permission_is_disconnected() {
-    let port = port::Port::at_highest_level(1);
+    let port = port::Port::with_event_loops(1);
     let [mut admin, mut monitor] = [&port; 2].map(Client::of);
     admin.ask("ACL SETUSER ann on >a +monitor");
     assert_eq!(monitor.ask("AUTH ann a; MONITOR"), "+OK");
@@ -119,7 +119,7 @@ fn a_pause_holds_the_writes_of_another_node_until_it_is_ended() {
 
 #[virtual_time::test]
 fn latencies_are_counted_by_powers_of_two_and_spikes_by_the_threshold() {
-    let mut client = TestClient::at_highest_level();
+    let mut client = TestClient::new();
     for micros in [4, 5, 8, 9000] {
         let took = Duration::from_micros(micros);
         client.front.stats.count_call(COMMANDS.find(b"get").unwrap().id, took, None);
@@ -149,7 +149,7 @@ fn a_save_that_fails_says_so_and_keeps_the_order_of_replies() {
         }
     }
 
-    let mut client = TestClient::at_highest_level();
+    let mut client = TestClient::new();
     client.front.save_with(FullDisk);
     assert_eq!(client.send_lines("SAVE\nPING"), "-ERR full\r\n+PONG\r\n");
     assert!(client.send_lines("INFO persistence").contains("rdb_last_bgsave_status:err"));
@@ -172,7 +172,7 @@ fn a_client_that_loses_its_permission_during_an_export_gets_no_file() {
         }
     }
 
-    let mut admin = TestClient::at_highest_level();
+    let mut admin = TestClient::new();
     let barrier = Arc::new(Barrier::new(2));
     admin.front.save_with(Slow(Arc::clone(&barrier)));
     admin.send_lines("ACL SETUSER ann on >a +@all");
@@ -192,7 +192,7 @@ fn a_client_that_loses_its_permission_during_an_export_gets_no_file() {
 
 #[virtual_time::test]
 fn a_monitor_that_does_not_read_is_disconnected() {
-    let port = port::Port::at_highest_level(1);
+    let port = port::Port::with_event_loops(1);
     let [mut monitor, mut client] = [&port; 2].map(Client::of);
     assert_eq!(monitor.ask("MONITOR"), "+OK");
 
@@ -209,7 +209,7 @@ fn a_monitor_that_does_not_read_is_disconnected() {
 #[cfg(feature = "scripts")]
 #[virtual_time::test]
 fn a_pause_of_writes_holds_a_script_unless_its_first_line_forbids_writes() {
-    let port = port::Port::at_highest_level(1);
+    let port = port::Port::with_event_loops(1);
     let mut client = Client::of(&port);
     client.ask("CLIENT PAUSE 60000 WRITE");
     assert_eq!(client.ask(r##"EVAL "#!lua flags=allow-oom,no-writes\nreturn 1" 0"##), ":1");
@@ -226,7 +226,7 @@ fn a_pause_of_writes_holds_a_script_unless_its_first_line_forbids_writes() {
 
 #[virtual_time::test]
 fn the_slow_log_keeps_the_spelling_of_the_client() {
-    let mut client = TestClient::at_highest_level();
+    let mut client = TestClient::new();
     client.send_lines("CONFIG SET slowlog-log-slower-than 0");
     let replies = client.send_lines("SlowLog RESET\nSLOWLOG GET");
     assert!(replies.contains("SlowLog\r\n$5\r\nRESET"), "{replies}");
@@ -234,7 +234,7 @@ fn the_slow_log_keeps_the_spelling_of_the_client() {
 
 #[virtual_time::test]
 fn a_denied_request_for_maintenance_notifications_is_not_logged() {
-    let mut client = TestClient::at_highest_level();
+    let mut client = TestClient::new();
     client.send_lines("ACL SETUSER ann on >a +acl\nAUTH ann a");
     assert!(client.send_lines("CLIENT MAINT_NOTIFICATIONS ON").starts_with("-NOPERM"));
     assert_eq!(client.send_lines("ACL LOG"), "*0\r\n");
@@ -242,7 +242,7 @@ fn a_denied_request_for_maintenance_notifications_is_not_logged() {
 
 #[virtual_time::test]
 fn a_node_tells_its_versions_has_nothing_to_purge_and_follows_no_server() {
-    let mut client = TestClient::at_highest_level();
+    let mut client = TestClient::new();
     assert!(client.send_lines("LOLWUT VERSION 5 6").contains("Redis ver. 7.4.0\n"));
     assert!(client.send_lines("MEMORY MALLOC-STATS").starts_with('$'));
     client.check_dialogue("MEMORY PURGE; REPLICAOF no one; SLAVEOF NO ONE => +OK +OK +OK");

@@ -7,7 +7,7 @@ const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
 
 /// A client of a store at the highest level, with all permissions.
 fn admin_with(options: RespOptions) -> TestClient {
-    TestClient::with(options).raised()
+    TestClient::with(options)
 }
 
 fn admin() -> TestClient {
@@ -109,7 +109,7 @@ fn a_deleted_user_loses_its_connections_even_if_its_name_is_used_again() {
 
 #[virtual_time::test]
 fn subscribers_and_blocked_clients_get_nothing_after_their_permission_is_revoked() {
-    let port = Port::at_highest_level(2);
+    let port = Port::with_event_loops(2);
     let mut admin = port.connect();
     exchange(&mut admin, "ACL SETUSER app on nopass ~jobs &news +@all\r\n", "+OK\r\n");
     let mut subscriber = port.connect();

@@ -27,7 +27,7 @@ fn popped(key: &str, element: &str) -> String {
 
 #[virtual_time::test]
 fn waiters_are_served_in_order_with_one_write_each() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let mut waiters: Vec<_> = (1..=20).map(|nth| port.waiter(nth, "BLPOP q 0")).collect();
     assert_eq!(port.entries(), 0, "waiting writes nothing");
     port.wait_for_info("total_blocking_keys", |count| count == 1);
@@ -46,7 +46,7 @@ fn waiters_are_served_in_order_with_one_write_each() {
 
 #[virtual_time::test]
 fn earlier_replies_are_sent_before_the_wait_and_later_commands_follow_it() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let mut client = port.waiter(1, "INCR n\r\nBZPOPMIN z 0\r\nINCR n");
     expect_replies(&mut client, ":1\r\n");
 
@@ -60,7 +60,7 @@ fn earlier_replies_are_sent_before_the_wait_and_later_commands_follow_it() {
 
 #[virtual_time::test]
 fn a_wait_ends_with_its_time_out_or_an_error_and_never_begins_in_a_transaction() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let mut client = port.connect();
     exchange(&mut client, "BLMOVE a b LEFT LEFT 0.01\r\n", "*-1\r\n");
     assert_eq!(port.entries(), 0);
@@ -73,12 +73,11 @@ fn a_wait_ends_with_its_time_out_or_an_error_and_never_begins_in_a_transaction()
 
 #[virtual_time::test]
 fn a_pop_does_not_time_out_while_there_is_an_element_that_no_older_waiter_was_woken_for() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let _older = port.waiter(1, "BLPOP q 0");
 
     // The push goes to a state whose entries this node does not hear of.
     let mut unseen = TestMachine::default();
-    unseen.raise_level(Level::HIGHEST);
     port.store.state.lock().machine = unseen;
     let mut client = port.connect();
     exchange(&mut client, "RPUSH q a\r\n", ":1\r\n");
@@ -90,11 +89,11 @@ fn a_pop_does_not_time_out_while_there_is_an_element_that_no_older_waiter_was_wo
 fn a_pop_that_was_not_woken_makes_a_last_attempt_when_it_times_out() {
     for (write, expected) in [("RPUSH q a", popped("q", "a")), ("APPEND q a", "*-1\r\n".to_owned())]
     {
-        let unseen = Port::at_highest_level(1);
+        let unseen = Port::with_event_loops(1);
         exchange(&mut unseen.connect(), &format!("{write}\r\n"), ":1\r\n");
 
         // The first probe is answered from the empty state, and then the state is exchanged.
-        let port = Port::at_highest_level(1);
+        let port = Port::with_event_loops(1);
         let release = Arc::new(std::sync::Barrier::new(2));
         port.store.state.lock().release = Some(Arc::clone(&release));
         let mut client = port.connect();
@@ -122,7 +121,7 @@ fn a_pop_that_was_not_woken_makes_a_last_attempt_when_it_times_out() {
 
 #[virtual_time::test]
 fn a_woken_waiter_that_takes_nothing_wakes_the_next_one() {
-    let port = Port::at_highest_level(2);
+    let port = Port::with_event_loops(2);
     let mut first = port.waiter(1, "BRPOPLPUSH q text 0");
     let mut second = port.waiter(2, "BLPOP q 0");
 
@@ -133,7 +132,7 @@ fn a_woken_waiter_that_takes_nothing_wakes_the_next_one() {
 
 #[virtual_time::test]
 fn the_end_of_the_input_ends_a_wait_even_behind_unread_commands() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     for later_commands in [0, 24_000] {
         let mut client = port.waiter(1, "BLPOP q 0");
         client.write_all(&b"PING\r\n".repeat(later_commands)).unwrap();
@@ -145,7 +144,7 @@ fn the_end_of_the_input_ends_a_wait_even_behind_unread_commands() {
 
 #[virtual_time::test]
 fn an_operator_sees_and_unblocks_a_waiter() {
-    let port = Port::at_highest_level(2);
+    let port = Port::with_event_loops(2);
     let mut operator = port.redis("");
     for (reason, reply) in [("TIMEOUT", "*-1\r\n"), ("ERROR", "-UNBLOCKED")] {
         let mut client = port.waiter(1, "BRPOP q 0");
@@ -164,11 +163,11 @@ fn an_operator_sees_and_unblocks_a_waiter() {
 
 #[virtual_time::test]
 fn a_blocked_client_gets_an_element_that_arrived_in_a_snapshot() {
-    let other = Port::at_highest_level(1);
+    let other = Port::with_event_loops(1);
     exchange(&mut other.connect(), "RPUSH q a\r\n", ":1\r\n");
     let snapshot = std::mem::take(&mut other.store.state.lock().machine.keyspace);
 
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let mut client = port.waiter(1, "BLPOP q 0");
     let mut state = port.store.state.lock();
     state.index = 1;
@@ -181,7 +180,6 @@ fn a_blocked_client_gets_an_element_that_arrived_in_a_snapshot() {
 #[virtual_time::test]
 fn a_blocking_command_also_waits_on_a_connection_without_a_socket() {
     let mut producer = TestClient::new();
-    producer.store.state.lock().machine.raise_level(Level::HIGHEST);
     assert_eq!(producer.send_lines("BLPOP q 0.001"), "*-1\r\n");
 
     let front = Arc::clone(&producer.front);
@@ -197,7 +195,7 @@ fn a_blocking_command_also_waits_on_a_connection_without_a_socket() {
 
 #[virtual_time::test]
 fn each_consumer_that_takes_an_entry_wakes_the_next_and_a_reader_of_later_ids_sleeps() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let mut producer = port.connect();
     exchange(&mut producer, "XGROUP CREATE s g 0 MKSTREAM\r\n", "+OK\r\n");
     let entry = |id| format!("*1 *2 $1 s *1 *2 $3 {id}-0 *2 $1 f $1 v ").replace(' ', "\r\n");
@@ -220,7 +218,7 @@ fn each_consumer_that_takes_an_entry_wakes_the_next_and_a_reader_of_later_ids_sl
 
 #[virtual_time::test]
 fn a_blocked_claim_gets_an_entry_that_becomes_idle_even_behind_a_reader_without_claim() {
-    let port = Port::at_highest_level(1);
+    let port = Port::with_event_loops(1);
     let mut producer = port.connect();
     exchange(&mut producer, "XGROUP CREATE s g 0 MKSTREAM\r\n", "+OK\r\n");
     let mut stalled = port.waiter(1, "XREADGROUP GROUP g stalled BLOCK 0 STREAMS s >");
@@ -234,16 +232,4 @@ fn a_blocked_claim_gets_an_entry_that_becomes_idle_even_behind_a_reader_without_
     port.store.state.lock().passed += Duration::from_millis(700);
     expect_replies(&mut claimer, &entry(4));
     assert_eq!(port.entries() - entries_before, 3, "waiting for the idle time writes nothing");
-}
-
-#[virtual_time::test]
-fn a_stream_option_above_the_feature_level_is_refused_with_the_reason() {
-    let mut client = TestClient::at_highest_level();
-    client.store.state.lock().level_obstacle = Some("node 3 holds level 4".to_owned());
-    client.store.state.lock().unobstructed_level = Some(Level::FOUR);
-    for line in ["XADD s ACKED * f v", "XREADGROUP GROUP g c BLOCK 0 CLAIM 5 STREAMS s >"] {
-        let refusal = "-ERR this option is not available: node 3 holds level 4\r\n";
-        assert_eq!(client.send_lines(line), refusal);
-    }
-    assert_eq!(client.send_lines("XADD s 1 ACKED v"), "$3\r\n1-0\r\n");
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use oarlock_kvserver::{
-    Answers, KvMachine, Level, Limits, Listeners, Op, Outcome, Request, Stamp, Timing,
+    Answers, ApplyResult, KvMachine, Level, Limits, Listeners, Op, Request, Stamp, Timing,
 };
 use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMachine};
 
@@ -27,7 +27,7 @@ const INLINE_SNAPSHOT_EVERY: u64 = 3;
 pub(crate) struct AppliedCommand {
     pub(crate) id: EntryId,
     pub(crate) request: Request,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: ApplyResult,
     /// The fingerprint of the state after the command, at some indexes only.
     pub(crate) state_fingerprint: Option<u64>,
     pub(crate) locks: LockState,
@@ -148,9 +148,9 @@ impl Store {
 
 impl StateMachine for Store {
     type Command = Request;
-    type Output = Outcome;
+    type Output = ApplyResult;
 
-    fn apply(&mut self, id: EntryId, request: Request) -> Outcome {
+    fn apply(&mut self, id: EntryId, request: Request) -> ApplyResult {
         let mut outcome = self.machine.apply_at(id.index, self.mutate(id, request.clone()));
         // Imitate the planted bug in which a snapshot loses the feature level. The level of a real state cannot be
         // lowered, so the result is computed on a new, empty state instead, which is at level 1.

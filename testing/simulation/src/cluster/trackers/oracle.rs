@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use oarlock_kvserver::{Answer, Answers, ClientId, Level, Op, Outcome, Request};
+use oarlock_kvserver::{Answer, Answers, ApplyResult, ClientId, Level, Op, Request};
 use oarlock_raft::{Index, PeerId};
 use oarlock_rpc::codec;
 
@@ -21,7 +21,7 @@ use crate::engine::invariant::{Checks, Invariant};
 struct FirstApplication {
     /// The fingerprint of the entry's term and request.
     command_fingerprint: u64,
-    outcome: Outcome,
+    outcome: ApplyResult,
     state_fingerprint: Option<u64>,
 }
 

@@ -1,6 +1,6 @@
 //! Passes each entry to the model of the job queues, when the first peer has applied it.
 
-use oarlock_kvserver::{ClientId, KvMachine, Outcome, Request};
+use oarlock_kvserver::{ApplyResult, ClientId, KvMachine, Request};
 use oarlock_raft::Index;
 
 use crate::engine::Engine;
@@ -48,7 +48,7 @@ impl QueueTracker {
     pub(crate) fn check_applied<E>(
         &mut self,
         index: Index,
-        (request, outcome): (&Request, &Outcome),
+        (request, outcome): (&Request, &ApplyResult),
         states: &QueueStates,
         engine: &mut Engine<E>,
     ) {

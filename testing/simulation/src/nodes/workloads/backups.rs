@@ -3,8 +3,6 @@
 
 use std::{fs, thread};
 
-use oarlock_server::backup::NoCut;
-
 use super::chain::Chain;
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
@@ -36,9 +34,8 @@ fn back_up(world: &World, number: u64, chain: &Chain) {
     fs::remove_dir_all(&destination).expect("the backup was just read");
 
     // A backup normally captures all Raft groups at one point in time. Faults may prevent that, in which case the
-    // backup reports the reason in `no_cut`, and may have gaps. The reason `OlderNodes` is not accepted here, because
-    // all nodes run the current build.
-    let is_of_one_moment = matches!(no_cut, None | Some(NoCut::OlderNodes));
+    // backup reports the reason in `no_cut`, and may have gaps.
+    let is_of_one_moment = no_cut.is_none();
     let newest = links.last().copied().filter(|_| is_of_one_moment).unwrap_or(0);
     let missing = (1..=acknowledged.max(newest)).find(|link| !links.contains(link));
     world.require(Invariant::BackupsAreOfOneMoment, missing.is_none(), || {
