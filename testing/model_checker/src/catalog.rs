@@ -14,11 +14,11 @@ use oarlock_storage::StorageId;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use crate::event::{Event, MessageId, Node};
-use crate::goals::Goal;
+use crate::goals;
 use crate::history::History;
 use crate::invariants::{Cluster, check_step};
 use crate::observation::Observation;
-use crate::scenario::Scenario;
+use crate::scenario::{Goal, Scenario};
 use crate::state::{HistoryId, PEERS_MAX, PeerStateId, State};
 use crate::violation::{Checked, Invariant, Violation};
 
@@ -138,7 +138,7 @@ impl<'a> Catalog<'a> {
             history: &self.histories[state.history as usize],
             damaged: state.damaged,
         };
-        self.missing_goals.retain(|goal| !goal.is_reached_in(&cluster));
+        self.missing_goals.retain(|&goal| !goals::is_reached_in(goal, &cluster));
         cluster.check()
     }
 
@@ -188,7 +188,8 @@ impl<'a> Catalog<'a> {
         let before = &self.observations[id as usize];
         let after = &self.observations[next as usize];
         check_step(before, event, after, &effects)?;
-        self.missing_goals.retain(|goal| !goal.is_reached_by_step(before, event, after, &effects));
+        self.missing_goals
+            .retain(|&goal| !goals::is_reached_by_step(goal, before, event, after, &effects));
 
         let is_log_too_long = after.log.last().index > self.scenario.entries;
         let sent_count = effects.messages.len() as u8;

@@ -16,7 +16,7 @@
 //! | `transitions` | The model of the network and of faults: what can happen next in a state. |
 //! | `catalog` | Numbers the peers' states and the messages, and caches the steps. |
 //! | `invariants`, `history` | What must hold, and the record of the past that this needs. |
-//! | `goals` | The situations that a scenario must reach, so that it cannot pass vacuously. |
+//! | `goals` | Detects the situations that a scenario must reach. |
 //! | `scenario`, `state`, `event`, `observation`, `violation` | The data types. |
 
 mod catalog;

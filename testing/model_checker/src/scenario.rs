@@ -3,7 +3,6 @@
 use oarlock_raft::{Change, Index, PeerId, Term};
 
 use crate::event::{Event, Node};
-use crate::goals::Goal;
 
 /// A cluster, and the events that can happen in it.
 #[expect(clippy::struct_excessive_bools, reason = "independent switches, not a state")]
@@ -210,4 +209,51 @@ impl Scenario {
             rest.join("; "),
         ]
     }
+}
+
+/// A situation that a scenario must reach, so that it cannot pass vacuously.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Goal {
+    /// Two peers are candidates in the same term.
+    SplitVote,
+    /// Two peers consider themselves leaders.
+    TwoLeaders,
+    /// An entry is committed in the scenario's highest term.
+    CommitInLastTerm,
+    /// An entry is committed in a later term than its own.
+    OlderEntryCommitted,
+    /// A follower replaces an entry.
+    EntryReplaced,
+    /// A crash loses entries that were only in memory.
+    CrashLosesEntries,
+    /// A leader has committed an entry that is not on its own disk yet.
+    CommitAheadOfLeadersDisk,
+    /// A follower installs a snapshot, and keeps the entries after it.
+    InstallKeepsEntries,
+    /// A follower installs a snapshot that conflicts with its log.
+    InstallDiscardsLog,
+    /// A follower installs a snapshot.
+    SnapshotInstalled,
+    /// A peer is elected under a joint configuration.
+    ElectedInJointConsensus,
+    /// A follower returns to earlier voters, because their entry was replaced.
+    ConfigurationReverted,
+    /// The removal of a voter is committed.
+    VoterRemoved,
+    /// A leader serves a read.
+    LeaderServesRead,
+    /// A follower serves a read.
+    FollowerServesRead,
+    /// A read begins at a leader that does not know of the latest commit.
+    ReadAtStaleLeader,
+    /// A follower campaigns because its leader has told it to.
+    SuccessorCampaigns,
+    /// A bootstrap is completed with the storage ids of all voters.
+    BootstrapCompleted,
+    /// A peer knows that it has lost its data.
+    DataLossDetected,
+    /// Rival bootstraps have a leader each, in the same term.
+    RivalLeaders,
+    /// Two bootstraps are completed: the documented limit of storage ids.
+    SecondCluster,
 }

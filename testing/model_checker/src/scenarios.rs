@@ -5,8 +5,7 @@
 //! others.
 
 use crate::event::Node;
-use crate::goals::Goal;
-use crate::scenario::{DiskFault, Losses, MembershipChange, Scenario, Start};
+use crate::scenario::{DiskFault, Goal, Losses, MembershipChange, Scenario, Start};
 
 const ALL: &[Node] = &[1, 2, 3];
 
