@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 /// A directory that is created again at the same path has another id. The other nodes can therefore
 /// detect that the node has lost its log and its votes.
 ///
-/// Directories of Oarlock 0.1 had no id, and get an even one when they are opened. All other ids
-/// are odd. The default, 0, means that the storage has no id.
+/// A directory that has data but no id gets an even one when it is opened. All other ids are odd.
+/// The default, 0, means that the storage has no id.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -29,7 +29,7 @@ impl StorageId {
         Self(fastrand::u64(..) | 1)
     }
 
-    /// A random id for a directory of Oarlock 0.1 that already holds data.
+    /// A random id for a directory that has data but no id.
     pub fn of_former() -> Self {
         Self(fastrand::u64(2..) & !1)
     }
@@ -42,7 +42,7 @@ impl StorageId {
         Self(self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(0x632b_e59b_d9b4_e019) | 1)
     }
 
-    /// Whether this is the id of a directory of Oarlock 0.1, or no id at all.
+    /// Whether the directory had data before it got this id, or has no id at all.
     pub fn is_former(self) -> bool {
         self.0.is_multiple_of(2)
     }

@@ -54,8 +54,7 @@ fn read(files: &Files) -> Result<Option<(Identity, StorageId)>, StorageError> {
 /// Returns the directory's identity and its `StorageId`. Fails unless the identity matches
 /// `node_id`, and also `cluster_id` if that is given.
 ///
-/// An empty directory is initialised first. Oarlock 0.1 wrote no storage id, so the id is 0 in a
-/// directory of that release.
+/// An empty directory is initialised first. The storage id is 0 if the identity file has none.
 pub(crate) fn identity_for(
     files: &Files,
     node_id: u64,

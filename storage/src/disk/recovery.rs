@@ -81,7 +81,7 @@ pub(crate) fn open(
     let OpenFiles { wal, vote, leftovers } =
         make_durable(&files, identity, &log, segment_bytes, options)?;
 
-    // A directory written by Oarlock 0.1 has no storage id, so assign one.
+    // The oldest format of the identity file has no storage id.
     if storage_id == StorageId::default() {
         let is_blank = recovered.snapshot.is_none() && recovered.entries.is_empty();
         storage_id = if is_blank { StorageId::of_new() } else { StorageId::of_former() };
@@ -322,8 +322,8 @@ pub(crate) fn rename_for_removal(
 /// write.
 ///
 /// The copy is skipped if nothing has been written to the segment since it was created. The segment
-/// must also use the current block size, and must not be an old file that Oarlock 0.1 reused
-/// without zeroing it.
+/// must also use the current block size, and must not be a recycled segment (see
+/// `format::sector_sums`).
 ///
 /// `leftovers` are obsolete files whose space is needed because the disk is full. One of them may
 /// be reused for the copy, and the others are removed.

@@ -8,8 +8,8 @@
 //! failure can destroy the whole block that is being written, so packing batches more tightly would
 //! put the previous, acknowledged batch at risk.
 //!
-//! Obsolete segment files are never reused for new batches without being zeroed. Oarlock 0.1 did
-//! reuse them, and recovery can still read such *recycled* segments (see `format::sector_sums`).
+//! Obsolete segment files are never reused for new batches without being zeroed. An old directory
+//! may contain such *recycled* segments, so recovery reads them (see `format::sector_sums`).
 
 use super::files::{File, Files};
 use crate::format::{

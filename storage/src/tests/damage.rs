@@ -6,7 +6,7 @@
 //! batch's sectors have their old content again, or end in zeros. Recovery then drops the batch.
 //! Nothing else on the disk shows that the batch was durable, unless it contained a vote.
 //!
-//! Every test runs on zero-filled segments, and on *recycled* segments: old files that Oarlock 0.1
+//! Every test runs on zero-filled segments, and on *recycled* segments: old files that were
 //! reused without zeroing them.
 //!
 //! Every test prints how many cases had each outcome:

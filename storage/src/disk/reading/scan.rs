@@ -36,7 +36,7 @@
 //!
 //! # Recycled segments
 //!
-//! Oarlock 0.1 also reused old segment files without zeroing them, and stored the checksum of each
+//! A recycled segment is an old file that was reused without being zeroed. It has a checksum of each
 //! sector's old content. A sector that still matches that checksum is treated as zeros. In such a
 //! segment, a partial write is assumed to end at a sector boundary.
 

@@ -242,9 +242,8 @@ pub(crate) struct OpenedSegment {
     pub(crate) old_content: OldContent,
 }
 
-/// The checksums of what each sector held before the file was reused as a segment. Only Oarlock 0.1
-/// reused files without zeroing them (*recycled* segments). `None` for a segment that was filled
-/// with zeros.
+/// The checksums of what each sector held before the file was reused, without being zeroed, as a
+/// *recycled* segment. `None` for a segment that was filled with zeros.
 pub(crate) struct OldContent(Option<SectorSums>);
 
 impl OldContent {

@@ -54,7 +54,7 @@ const LAST: u64 = 31;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ground {
     Zeros,
-    /// Old data, as in the recycled segments of Oarlock 0.1.
+    /// Old data, as in recycled segments.
     Used,
 }
 

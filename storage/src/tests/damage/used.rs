@@ -1,4 +1,4 @@
-//! Builds recycled segments, as Oarlock 0.1 made them from old files.
+//! Builds recycled segments from old files (see `format::sector_sums`).
 
 use super::reference::{Contents, SECTOR};
 use crate::disk::reading::scan::{End, Scan};
