@@ -2,7 +2,6 @@
 //! release are checked against the current program and library. `README.md` in this folder explains how to add a
 //! release.
 
-mod api;
 mod bucket;
 mod command_line;
 mod connection;
