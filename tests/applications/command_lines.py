@@ -2,6 +2,8 @@
 
 A template is a shell command with the brackets of random_commands.py: `( A | B )` is a choice, and `[ A | B ]` a choice that
 may be left out. Each template names every address that its command uses, so that no command reaches another machine.
+
+The templates have only the flags and the forms of values that the manual shows. Anything else may change in any release.
 """
 
 import contextlib
@@ -20,43 +22,42 @@ from cluster import PATIENCE_SECONDS, Cluster, free_addresses
 from differential import connect_when_ready
 from random_commands import parse
 
-DURATION = "( 1s | 90s | 2m | 1h | 500ms | 0s | 5 | 1day | '1h 30m' | never )"
-SIZE = "( 256M | 1G | 512MiB | 300mb | 268435456 | 128M | 1.5G | 50% )"
-LOGGING = "[ --log-format ( text | json ) ] [ --log-level ( error | warn | info | debug | trace | off ) ]"
-AT_NODE = "--addr ( $NODE | $NODES | $FREE_1,$NODE | localhost:${NODE#*:} | redis://$NODE ) [ --user default ]"
+DURATION = "( 1s | 90s | 2m | 1h | 1d )"
+SIZE = "( 128M | 256M | 1G | 2G )"
+LOGGING = "[ --log-format ( text | json ) ] [ --log-level ( error | warn | info | debug | trace ) ]"
+AT_NODE = "--addr ( $NODE | $NODES | $FREE_1,$NODE | localhost:${NODE#*:} ) [ --user default ]"
 KEY = "( k | 'a b' | '' | 'é' | {t}x )"
 
 # These must exit with 0.
 TOOLS = f"""
     ( status | health | verify ) {AT_NODE} [ --json ]
     health {AT_NODE} [ --node | --before-stop ] [ --timeout {DURATION} ]
-    ( member list [ --timeout ( 5 | {DURATION} ) ] | group ( list | cancel ) ) {AT_NODE}
+    ( member list [ --timeout ( 5 | 60 ) ] | group ( list | cancel ) ) {AT_NODE}
     ( ( put | append ) {KEY} ( v | -5 | '' | --stdin < words ) | get {KEY} [ --no-newline ] ) {AT_NODE}
     lock {KEY} [ --ttl {DURATION} ] --wait ( 0s | 1s ) {AT_NODE} -- true
     backup ( new | new/ | a/b | empty ) {AT_NODE} [ --timeout {DURATION} ]
-    backup list ( ../backup | ../backup/ | empty | .. ) [ --json ]
+    backup list ( ../backup | ../backup/ | empty | .. )
     export ( new.rdb | - ) ( {AT_NODE} | --from ../backup )
     import ../dump.rdb ( --check | --replace ) [ --state-dir ( state | empty ) ] [ --timeout {DURATION} ] {AT_NODE}
-    restore ../backup --dir ( new | empty | a/b ) [ --id ( 1 | 9 ) ] [ --cluster-id ( 1 | abc ) ] --peer-addr $FREE_1 --client-addr $FREE_2
-    log ( verify | dump [ --json ] [ --find {KEY} ] [ --since {DURATION} ] ) ( ../backup | empty )
+    restore ../backup --dir ( new | empty | a/b ) [ --id ( 1 | 9 ) ] [ --cluster-id 1 ] --peer-addr $FREE_1 --client-addr $FREE_2
+    log ( verify | dump [ --find {KEY} ] [ --since 2020-01-01T00:00:00Z ] ) ( ../backup | empty )
     init ( new | empty ) --members ( 127.0.0.1 | 127.0.0.1,127.0.0.2,127.0.0.3 | localhost | ::1 ) [ --no-tls | --tls-name a.test ]
-    ( completions ( bash | zsh | fish ) | man [ serve | member add ] [ --dir new ] | --version | -V | help [ serve ] )
-    mr count ( words | - < words ) [ --lines | --field 2 [ -d , ] ] [ --top ( 0 | 3 ) ] [ -i ] [ --trim ] [ --memory {SIZE} ] [ -o new ]
+    ( completions ( bash | zsh | fish ) | man [ serve | member add ] [ --dir new ] | [ serve ] --help )
+    mr count ( words | - < words ) [ --lines | --field 2 [ -d , ] ] [ --top ( 1 | 3 ) ] [ -i ] [ --trim ] [ --memory {SIZE} ] [ -o new ]
     mr count table ( --csv ( city | 2 | id,city ) | --json city ) [ --no-header | --header ] [ --no-quotes ] [ --skip-bad-records ]
-    mr ( index | run --map cat --reduce ( cat | 'uniq -c' ) [ --reducers ( 1 | 3 ) ] ) words -o ( new | empty ) [ --workers 1 ] [ --force ]
-    bench --addr $NODE --seconds 1 --warmup 0 --clients ( 1 | 4 ) [ --pipeline 8 ] [ --reads 50 ] [ --rate 100 ] [ --zipf ] [ --json ]"""
+    mr ( index | run --map cat --reduce ( cat | 'uniq -c' ) [ --reducers ( 1 | 3 ) ] ) words -o ( new | empty ) [ --workers 1 ] [ --force ]"""
 
 NODE = "serve --dir ( new | empty | a/b ) --client-addr $FREE_1 --peer-addr $FREE_2"
-BACKUPS = f"--backup-dir ( backups | new/backups ) [ --backup-every {DURATION} ] [ --backup-keep ( 0 | 1 | 24 ) ] [ --no-archive ]"
+BACKUPS = f"--backup-dir ( backups | new/backups ) [ --backup-every {DURATION} ] [ --backup-keep ( 1 | 24 ) ] [ --no-archive ]"
 # These must reply to a client at $FREE_1.
 SERVERS = f"""
     {NODE} --id ( 1 | 7 ) [ --memory {SIZE} ] [ --segment-bytes ( 4096 | 1048576 ) ] [ --snapshot-log-bytes ( 0 | 1000 ) ] {LOGGING}
-    {NODE} --id 1 [ --lease-reads ] [ --hold-level ( 1 | 3 | 4 ) ] [ --zone ( a | '' ) ] [ --one-master ] [ --cluster-id ( 1 | abc ) ]
+    {NODE} --id 1 [ --hold-level 5 ] [ --zone a ] [ --one-master ] [ --cluster-id 1 ]
     {NODE} --id 1 [ --password-file password ] [ --secret-file secret ] [ --rescue-password-file password ] [ --http-addr $FREE_3 ]
-    {NODE} --id 1 [ {BACKUPS} ] [ --verify-every {DURATION} ] [ --sentinel-addr $FREE_3 ] [ --no-bootstrap | --founded ]
+    {NODE} --id 1 [ {BACKUPS} ] [ --verify-every ( off | {DURATION} ) ] [ --sentinel-addr $FREE_3 ] [ --no-bootstrap ]
     {NODE} --members $FREE_2 [ --expect 1 ] [ --remove-after {DURATION} ] [ --replace-after {DURATION} ]
     gateway --join ( $NODE | $NODES | $FREE_2,$NODE ) --client-addr $FREE_1 [ --wait {DURATION} ] [ --memory ( 64M | {SIZE} ) ] {LOGGING}
-    gateway --join $NODES --client-addr $FREE_1 [ --name ( a | '' | 'a b' ) ] [ --http-addr $FREE_3 ] [ --client-password-file password ]"""
+    gateway --join $NODES --client-addr $FREE_1 [ --name web-1 ] [ --http-addr $FREE_3 ] [ --client-password-file password ]"""
 
 FILES = {
     "words": "row, row your boat\r\ngently down\n",

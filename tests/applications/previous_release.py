@@ -1,11 +1,14 @@
 #!/usr/bin/env python3
-"""Finds commands, scripts and command lines that succeed with the previous release and fail with this one.
+"""Finds documented commands, scripts and command lines that succeed with the previous release and fail with this one.
 
     tests/applications/previous_release.py PREVIOUS CURRENT [--seconds 60] [--seed N] [--only PART...]
 
 Each part starts a cluster of each program in a temporary folder, and gives both the same generated input. A *break* is
 an input that the previous release accepts, and that the current program rejects or replies to differently. An input that
 only the current program accepts is not a break. Each kind of break is printed once, shortened, and the exit code is 1.
+
+The input has only what the previous release's manual documents, itself or by reference to Redis. The texts of errors, the
+contents of replies about the server, and the output of tools are not compared.
 
 The part `slow-disk` needs strace.
 """
