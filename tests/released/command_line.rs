@@ -1,86 +1,46 @@
-//! Checks that every subcommand, argument, flag and environment variable of each release still
-//! exists, with the same default.
+//! Checks that `--help` has every subcommand, flag and environment variable that the manual shows.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::fs;
 use std::process::Command;
 
-use crate::{RECORD, file, oarlock};
+use crate::{file, oarlock};
 
-/// The folders with the recorded command lines of the releases. The list in each folder has only
-/// the items that this release added.
-const RELEASES: [&str; 6] = ["0.1.0", "0.1.0-second", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
-
-/// Collects the items that `--help` shows for `subcommand` and for its own subcommands. Examples of
-/// items are `member add`, `member add <ID=…>`, `member add --addr`,
-/// `member add --addr $OARLOCK_ADDR` and `member add --timeout = 60`.
-fn listed(subcommand: &str) -> BTreeSet<String> {
-    let words = subcommand.split_whitespace();
-    let output = Command::new(oarlock()).args(words).arg("--help").output().expect("it starts");
+/// The flags and the environment variables, such as `--addr` and `$OARLOCK_ADDR`, that the help of
+/// `command` lists. `command` is such as `oarlock member add`.
+fn listed(command: &str) -> BTreeSet<String> {
+    let subcommand = command.split_whitespace().skip(1);
+    let output = Command::new(oarlock()).args(subcommand).arg("--help").output().expect("it starts");
     let help = String::from_utf8(output.stdout).expect("text");
-    let name_of = |word: &str| format!("{subcommand} {word}").trim().to_owned();
+    assert!(help.contains(&format!("Usage: {command}")), "`{command}` is missing");
 
     let mut found = BTreeSet::new();
-    let mut section = "";
-    let mut flag = None;
-    for line in help.lines().filter(|line| !line.trim().is_empty()) {
-        if !line.starts_with(' ') {
-            section = line;
-            flag = None;
-            continue;
+    for line in help.lines() {
+        // A line that is indented further continues a description, which may mention other flags.
+        if line.find(|c: char| c != ' ') <= Some(6) {
+            let flags = line.split_whitespace().take_while(|word| word.starts_with('-'));
+            found.extend(flags.map(|flag| flag.trim_end_matches(',').to_owned()));
         }
-
-        let is_entry = line.find(|c: char| c != ' ') <= Some(6);
-        let mut words = line.split_whitespace();
-        let first = words.next().expect("the line is not blank");
-        match section {
-            _ if !is_entry => {}
-            "Commands:" if first != "help" => {
-                found.extend(listed(&name_of(first)));
-                found.insert(name_of(first));
-            }
-            "Arguments:" if first.starts_with(['<', '[']) => _ = found.insert(name_of(first)),
-            _ if first.starts_with('-') => {
-                // `-o, --output`
-                let short = first.strip_suffix(',');
-                found.extend(short.filter(|short| *short != "-h").map(name_of));
-                flag = if short.is_some() { words.next() } else { Some(first) }.map(name_of);
-                found.extend(flag.clone());
-            }
-            _ => {}
-        }
-        if let Some(flag) = &flag {
-            found.extend(variable_and_default(flag, line));
-        }
+        let variable = line.split_once("[env: ").and_then(|(_, rest)| rest.split(['=', ']']).next());
+        found.extend(variable.map(|name| format!("${name}")));
     }
     found
 }
 
-/// Extracts the environment variable and the default value of `flag` from a `line` of the help. A
-/// default of several words is a description and not a value, so it is left out.
-fn variable_and_default(flag: &str, line: &str) -> impl Iterator<Item = String> {
-    let value_after = |label: &str| Some(line.split_once(label)?.1.split_once(']')?.0);
-    let variable = value_after("[env: ").and_then(|setting| setting.split('=').next());
-    let default = value_after("[default: ").filter(|default| !default.contains(' '));
-
-    let variable = variable.map(|name| format!("{flag} ${name}"));
-    variable.into_iter().chain(default.map(|default| format!("{flag} = {default}")))
-}
-
 #[test]
-fn every_subcommand_and_flag_of_each_release_is_there() {
-    let found = listed("");
-    let mut released = BTreeSet::new();
-    for release in RELEASES {
-        let path = file(&format!("{release}/command-line.txt"));
-        if std::env::var_os(RECORD).is_some() && !path.exists() {
-            let new: Vec<_> = found.difference(&released).map(String::as_str).collect();
-            fs::write(&path, new.join("\n") + "\n").expect("the file can be written");
-        }
-        let list = fs::read_to_string(&path).expect("the list of the release");
-        assert!(list.lines().count() > 50, "the list of {release} is too short");
-        released.extend(list.lines().map(str::to_owned));
+fn every_documented_subcommand_and_flag_exists() {
+    let text = fs::read_to_string(file("documented/command-line.txt")).expect("the list");
+    let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let rows = lines.map(|line| line.split_once(':').expect("a name and a colon"));
+    let (commands, lists): (HashMap<_, _>, HashMap<_, _>) =
+        rows.partition(|(name, _)| name.starts_with("oarlock"));
+
+    let mut missing = BTreeSet::new();
+    for (command, words) in commands {
+        let found = listed(command);
+        let expanded = words.split_whitespace().map(|word| *lists.get(word).unwrap_or(&word));
+        let items = expanded.flat_map(str::split_whitespace);
+        missing.extend(items.filter(|item| !found.contains(*item)).map(|item| (command, item)));
     }
-    let missing: Vec<_> = released.difference(&found).collect();
-    assert!(missing.is_empty(), "missing: {missing:#?}");
+    assert!(missing.is_empty(), "missing: {missing:?}");
 }

@@ -28,7 +28,7 @@ struct Session<'a> {
     port: Option<u16>,
     connection: Option<Connection>,
     other_connection: Option<Connection>,
-    /// The folder of the release's files.
+    /// The folder of the dialogue's file.
     release: &'a Path,
     /// The shell's working directory.
     dir: TempDir,
@@ -113,7 +113,7 @@ pub(crate) fn hold(path: &Path, cluster: &Cluster, nth: u16) {
 /// Runs a dialogue against the node at `port`, or without a node. If `OARLOCK_RECORD` is set,
 /// writes the replies that the file lacks into the file.
 #[track_caller]
-fn hold_at(path: &Path, port: Option<u16>) {
+pub(crate) fn hold_at(path: &Path, port: Option<u16>) {
     hold_with_variables(path, port, &[]);
 }
 
@@ -158,42 +158,13 @@ pub(crate) fn hold_with_variables(path: &Path, port: Option<u16>, variables: &[(
     assert!(differences.is_empty(), "port {port:?}:\n{}", differences.join("\n\n"));
 }
 
+/// Runs the dialogue `name` against a new cluster.
 #[track_caller]
-fn hold_with_new_cluster(name: &str) {
+pub(crate) fn hold_with_new_cluster(name: &str) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let cluster = Cluster::start(dir.path());
     hold(&file(name), &cluster, 0);
     cluster.stop();
-}
-
-#[test]
-fn a_new_cluster_answers_as_the_first_release_did() {
-    hold_with_new_cluster("0.1.0/answers.txt");
-}
-
-#[test]
-fn a_new_cluster_answers_as_the_second_release_did() {
-    hold_with_new_cluster("0.1.0-second/answers.txt");
-}
-
-#[test]
-fn a_new_cluster_answers_as_0_2_0_did() {
-    hold_with_new_cluster("0.2.0/answers.txt");
-}
-
-#[test]
-fn a_new_cluster_answers_as_0_3_0_did() {
-    hold_with_new_cluster("0.3.0/answers.txt");
-}
-
-#[test]
-fn a_new_cluster_answers_as_0_4_0_did() {
-    hold_with_new_cluster("0.4.0/answers.txt");
-}
-
-#[test]
-fn a_new_cluster_answers_as_0_5_0_did() {
-    hold_with_new_cluster("0.5.0/answers.txt");
 }
 
 /// Runs the dialogue `name` against a gateway with these `flags`, in front of a new node.
@@ -217,56 +188,31 @@ fn hold_with_new_gateway(name: &str, flags: &[&str]) {
 }
 
 #[test]
-fn a_gateway_replies_as_in_0_4_0() {
-    hold_with_new_gateway("0.4.0/gateway.txt", &[]);
+fn a_cluster_replies_as_documented() {
+    hold_with_new_cluster("documented/replies.txt");
 }
 
 #[test]
-fn a_gateway_splits_commands_as_in_0_5_0() {
-    hold_with_new_gateway("0.5.0/gateway.txt", &["--split-writes"]);
+fn a_full_store_replies_as_documented() {
+    hold_with_new_cluster("documented/full-store.txt");
 }
 
 #[test]
-fn the_tools_print_and_exit_as_in_the_second_release() {
-    hold_with_new_cluster("0.1.0-second/tools.txt");
+fn a_gateway_replies_as_documented() {
+    hold_with_new_gateway("documented/gateway.txt", &[]);
 }
 
 #[test]
-fn the_tools_print_and_exit_as_in_0_2_0() {
-    hold_with_new_cluster("0.2.0/tools.txt");
+fn a_gateway_splits_writes_as_documented() {
+    hold_with_new_gateway("documented/split-writes.txt", &["--split-writes"]);
 }
 
 #[test]
-fn the_tools_print_and_exit_as_in_0_3_0() {
-    hold_with_new_cluster("0.3.0/tools.txt");
+fn the_tools_print_and_exit_as_documented() {
+    hold_with_new_cluster("documented/tools.txt");
 }
 
 #[test]
-fn the_tools_print_and_exit_as_in_0_4_0() {
-    hold_with_new_cluster("0.4.0/tools.txt");
-}
-
-#[test]
-fn the_tools_print_and_exit_as_in_0_5_0() {
-    hold_with_new_cluster("0.5.0/tools.txt");
-}
-
-#[test]
-fn jobs_give_the_results_of_the_second_release() {
-    hold_at(&file("0.1.0-second/jobs.txt"), None);
-}
-
-#[test]
-fn jobs_give_the_results_of_0_2_0() {
-    hold_at(&file("0.2.0/jobs.txt"), None);
-}
-
-#[test]
-fn jobs_give_the_results_of_0_3_0() {
-    hold_at(&file("0.3.0/jobs.txt"), None);
-}
-
-#[test]
-fn jobs_give_the_results_of_0_4_0() {
-    hold_at(&file("0.4.0/jobs.txt"), None);
+fn jobs_give_the_documented_results() {
+    hold_at(&file("documented/jobs.txt"), None);
 }

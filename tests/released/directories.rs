@@ -185,6 +185,28 @@ fn the_archive_of_0_3_0_is_restored_to_its_end() {
     check_restored(None, "0.3.0/archive-end.txt");
 }
 
+#[test]
+fn the_tools_read_the_archive_of_0_3_0() {
+    dialogue::hold_with_new_cluster("0.3.0/archive-tools.txt");
+}
+
+#[test]
+fn a_backup_of_the_second_release_is_exported_and_becomes_a_new_cluster() {
+    dialogue::hold_with_new_cluster("0.1.0-second/backup.txt");
+}
+
+#[test]
+fn a_backup_of_placed_groups_of_0_2_0_is_exported_and_becomes_a_new_cluster() {
+    dialogue::hold_with_new_cluster("0.2.0/backup.txt");
+}
+
+#[test]
+fn stopped_jobs_continue_with_their_remaining_tasks() {
+    for release in ["0.1.0-second", "0.2.0", "0.3.0", "0.4.0"] {
+        dialogue::hold_at(&file(&format!("{release}/job.txt")), None);
+    }
+}
+
 /// Like [`check_restored`], for the bucket in the archive `name`.
 fn check_restored_from_bucket(name: &str, moment: Option<&str>, contents: &str) {
     let dir = tempfile::tempdir().expect("a temporary directory");

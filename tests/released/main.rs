@@ -1,6 +1,5 @@
-//! Compatibility tests: the command line, the replies to Redis clients, the directories and the public API of each
-//! release are checked against the current program and library. `README.md` in this folder explains how to add a
-//! release.
+//! Compatibility tests: the program behaves as the manual of the last release says, and opens the data that any release
+//! has stored. `README.md` in this folder explains how to add a release.
 
 mod bucket;
 mod command_line;

@@ -52,15 +52,11 @@ pub(crate) fn data_dialogues() -> Vec<Vec<String>> {
     commands.chunks(COMMANDS_PER_SEED).map(with_prelude).collect()
 }
 
-/// Short sequences of inline commands of all kinds, from the dialogues that were recorded from
-/// earlier releases.
+/// Short sequences of inline commands of all kinds, from the dialogue of the compatibility tests.
 pub(crate) fn release_dialogues() -> Vec<Vec<String>> {
-    let mut commands = Vec::new();
-    for release in ["0.1.0", "0.1.0-second", "0.2.0"] {
-        let recording = text_of(&format!("tests/released/{release}/answers.txt"));
-        commands
-            .extend(recording.lines().filter_map(|it| it.strip_prefix("> ")).map(str::to_owned));
-    }
+    let recording = text_of("tests/released/documented/replies.txt");
+    let commands = recording.lines().filter_map(|line| line.strip_prefix("> "));
+    let commands: Vec<String> = commands.map(str::to_owned).collect();
     commands.chunks(COMMANDS_PER_SEED).map(<[String]>::to_vec).collect()
 }
 
