@@ -10,7 +10,8 @@ use crate::{file, oarlock};
 /// `command` lists. `command` is such as `oarlock member add`.
 fn listed(command: &str) -> BTreeSet<String> {
     let subcommand = command.split_whitespace().skip(1);
-    let output = Command::new(oarlock()).args(subcommand).arg("--help").output().expect("it starts");
+    let output =
+        Command::new(oarlock()).args(subcommand).arg("--help").output().expect("it starts");
     let help = String::from_utf8(output.stdout).expect("text");
     assert!(help.contains(&format!("Usage: {command}")), "`{command}` is missing");
 
@@ -21,7 +22,8 @@ fn listed(command: &str) -> BTreeSet<String> {
             let flags = line.split_whitespace().take_while(|word| word.starts_with('-'));
             found.extend(flags.map(|flag| flag.trim_end_matches(',').to_owned()));
         }
-        let variable = line.split_once("[env: ").and_then(|(_, rest)| rest.split(['=', ']']).next());
+        let variable =
+            line.split_once("[env: ").and_then(|(_, rest)| rest.split(['=', ']']).next());
         found.extend(variable.map(|name| format!("${name}")));
     }
     found
