@@ -22,10 +22,14 @@ const FOLDERS: [&str; 14] = [
     "benches",
 ];
 
-fn sources() -> Vec<(PathBuf, String)> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The paths and the texts of the files in [`FOLDERS`] that have this `extension`.
+fn files(extension: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
-    let mut folders: Vec<PathBuf> = FOLDERS.iter().map(|folder| root.join(folder)).collect();
+    let mut folders: Vec<PathBuf> = FOLDERS.iter().map(|folder| root().join(folder)).collect();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).expect("a folder of ours") {
             let path = entry.expect("an entry").path();
@@ -34,13 +38,13 @@ fn sources() -> Vec<(PathBuf, String)> {
             }
             if path.is_dir() && path.file_name().is_some_and(|name| name != "target") {
                 folders.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
+            } else if path.extension().is_some_and(|actual| actual == extension) {
                 let text = fs::read_to_string(&path).expect("text");
-                found.push((path.strip_prefix(root).expect("below it").to_owned(), text));
+                found.push((path.strip_prefix(root()).expect("below it").to_owned(), text));
             }
         }
     }
-    assert!(found.len() > 100, "only {} files found", found.len());
+    assert!(found.len() > 20, "only {} files found", found.len());
     found
 }
 
@@ -48,7 +52,7 @@ fn sources() -> Vec<(PathBuf, String)> {
 #[track_caller]
 fn check(rule: &str, is_wrong: impl Fn(&Path, &str) -> bool) {
     let wrong: Vec<_> =
-        sources().into_iter().filter(|(path, text)| is_wrong(path, text)).map(|s| s.0).collect();
+        files("rs").into_iter().filter(|(path, text)| is_wrong(path, text)).map(|s| s.0).collect();
     assert!(wrong.is_empty(), "{rule}: {wrong:?}");
 }
 
@@ -111,15 +115,21 @@ fn only_the_listed_files_contain_unsafe_code() {
 /// `cargo test` skips a target with `test = false`, so such a target would otherwise run nowhere.
 #[test]
 fn the_system_tests_include_every_target_that_cargo_test_skips() {
-    let aliases = include_str!("../.cargo/config.toml");
-    let manifests =
-        concat!(include_str!("../Cargo.toml"), include_str!("../testing/simulation/Cargo.toml"));
-    let sections = manifests.split("[[test]]\nname = ").skip(1);
-    let names: Vec<_> = sections.filter_map(|section| section.lines().next()).collect();
+    // The target `labs` runs the first. The second tries one planted bug of a lab on request.
+    const EXCEPTIONS: [&str; 2] = ["\"service_labs\"", "\"mistakes\""];
 
-    assert!(!names.is_empty());
+    let aliases = include_str!("../.cargo/config.toml");
+    let (_, alias) = aliases.split_once("\nsystem-tests = ").expect("the alias");
+    let manifests = files("toml");
+    let texts = manifests.iter().map(|(_, text)| text.as_str());
+    let tables = texts.chain([include_str!("../Cargo.toml")]).flat_map(|text| text.split("\n["));
+    let skipped = tables.filter(|it| it.starts_with("[test]]") && it.contains("\ntest = false"));
+    let names = skipped.flat_map(str::lines).filter_map(|line| line.strip_prefix("name = "));
+    let names: Vec<_> = names.filter(|name| !EXCEPTIONS.contains(name)).collect();
+
+    assert!(names.contains(&"\"seeds\""), "{names:?}");
     for name in names {
-        assert!(aliases.contains(&format!("\"--test\", {name}")), "add {name} to `system-tests`");
+        assert!(alias.contains(&format!("\"--test\", {name}")), "add {name} to `system-tests`");
     }
 }
 

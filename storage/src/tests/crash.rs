@@ -111,6 +111,7 @@ fn each_crash(
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn every_crash_leaves_the_old_state_or_the_new() {
     let distinct = each_crash(&standard(), 1, 4, |crashed, progress, context| {
         check(crashed, progress, context);
@@ -119,6 +120,7 @@ fn every_crash_leaves_the_old_state_or_the_new() {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn every_crash_of_a_compacted_log_leaves_the_old_state_or_the_new() {
     each_crash(&round_and_round(), 1, 4, |crashed, progress, context| {
         check(crashed, progress, context);
@@ -131,6 +133,7 @@ fn crash_states() -> usize {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn crashes_of_random_workloads_leave_the_old_state_or_the_new() {
     let distinct = Mutex::new(HashSet::new());
     let next_seed = AtomicU64::new(100);
@@ -156,6 +159,7 @@ fn crashes_of_random_workloads_leave_the_old_state_or_the_new() {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn the_log_can_be_written_after_a_crash() {
     each_crash(&round_and_round(), 2, 1, |crashed, progress, context| {
         let mut persister = open(crashed).unwrap();
@@ -175,6 +179,7 @@ fn the_log_can_be_written_after_a_crash() {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn state_recovered_after_a_kill_survives_a_power_cut() {
     for steps in [standard(), round_and_round()] {
         for operation in 0.. {
@@ -217,6 +222,7 @@ fn each_crash_of_opening(
 /// newer segment would seem lost and the directory would be refused. So recovery must sync the
 /// directory before it writes a seal.
 #[test]
+#[ignore = "exhaustive"]
 fn a_power_cut_during_recovery_from_a_kill_is_survived() {
     let mut openings = 0;
     for operation in 0.. {
@@ -248,6 +254,7 @@ fn a_power_cut_during_recovery_from_a_kill_is_survived() {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn a_crash_during_recovery_from_a_crash_is_survived_two_levels_deep() {
     let mut states = 0;
     let mut deep_states = 0;
@@ -280,6 +287,7 @@ fn append(index: u64, len: usize, fill: u8) -> Batch {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn recovery_succeeds_with_any_subset_of_the_last_batchs_sectors() {
     // Entries with and without sectors of zeros, of one to nine sectors.
     let mut unchanged = 0;
@@ -312,6 +320,7 @@ fn recovery_succeeds_with_any_subset_of_the_last_batchs_sectors() {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn recovery_succeeds_with_the_last_batch_torn_at_any_byte() {
     for len in [0, 300, 1700] {
         fastrand::seed(6);

@@ -10,7 +10,7 @@
 //! reused without zeroing them.
 //!
 //! Every test prints how many cases had each outcome:
-//! `cargo test -p oarlock-storage damage -- --nocapture`.
+//! `cargo test -p oarlock-storage damage -- --ignored --nocapture`.
 
 mod reference;
 mod used;
@@ -34,6 +34,7 @@ fn on_two_threads(work: impl Fn(usize) -> Tally + Sync) -> Tally {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn a_flipped_bit_in_any_byte_is_refused_or_harmless() {
     GROUNDS.into_iter().for_each(flip_bits);
 }
@@ -72,6 +73,7 @@ fn flip_bits(ground: Ground) {
 /// as if they were never written. Recovery must not take them as evidence of a torn write when a
 /// bit is flipped elsewhere in the batch.
 #[test]
+#[ignore = "exhaustive"]
 fn a_flipped_bit_beside_unchanged_sectors_is_refused() {
     let mut unchanged = 0;
     for fill in 0..4 {
@@ -94,6 +96,7 @@ fn a_flipped_bit_beside_unchanged_sectors_is_refused() {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn every_subset_of_the_last_batchs_sectors_is_a_torn_write() {
     for (ground, fill) in GROUNDS.into_iter().flat_map(|ground| [(ground, 0), (ground, 3)]) {
         let reference = reference(ground, next(2600, fill));
@@ -114,6 +117,7 @@ fn every_subset_of_the_last_batchs_sectors_is_a_torn_write() {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn every_zeroed_sector_is_refused_or_harmless() {
     GROUNDS.into_iter().for_each(zero_sectors);
 }
@@ -146,6 +150,7 @@ fn zero_sectors(ground: Ground) {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn every_sector_of_earlier_content_is_refused_or_harmless() {
     GROUNDS.into_iter().for_each(go_back);
 }
@@ -173,6 +178,7 @@ fn go_back(ground: Ground) {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn every_swap_of_two_sectors_is_refused_or_harmless() {
     GROUNDS.into_iter().for_each(swap_sectors);
 }
@@ -235,6 +241,7 @@ fn check_swapped(reference: &Reference, a: (&String, usize), b: (&String, usize)
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn every_file_cut_removed_or_exchanged_is_refused_or_harmless() {
     GROUNDS.into_iter().for_each(cut_and_exchange);
 }
@@ -276,6 +283,7 @@ fn cut_and_exchange(ground: Ground) {
 
 /// With any damage to one of the two copies of a vote, the node starts and still has the vote.
 #[test]
+#[ignore = "exhaustive"]
 fn a_vote_outlives_any_damage_to_one_of_its_copies() {
     GROUNDS.into_iter().for_each(damage_a_vote);
 }

@@ -215,6 +215,7 @@ fn a_snapshot_that_does_not_fit_leaves_no_file_and_can_be_resumed() {
 }
 
 #[virtual_time::test]
+#[ignore = "exhaustive"]
 fn workloads_match_the_model_on_a_disk_that_fills_up_repeatedly() {
     let mut shortages = 0;
     for seed in 0..60 {

@@ -126,6 +126,7 @@ fn every_defect_is_reported_not_only_the_first() {
 /// Flips bits in every file but the lock. Each flip must be reported as a defect. Only in the
 /// unused space at the end of the log may it be reported as a torn write instead.
 #[test]
+#[ignore = "exhaustive"]
 fn every_flipped_bit_is_reported() {
     let dir = directory();
     let mut tried = 0;

@@ -129,6 +129,7 @@ fn while_there_is_no_room_old_files_are_removed_at_once() {
 }
 
 #[virtual_time::test]
+#[ignore = "exhaustive"]
 fn a_crash_with_background_threads_leaves_the_old_state_or_the_new() {
     let mut random = fastrand::Rng::with_seed(11);
     for seed in 0..400 {

@@ -133,6 +133,7 @@ fn each_crash(fresh: impl Fn() -> Tree, seed: u64, mut visit: impl FnMut(&Tree, 
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn an_interrupted_repair_can_be_repeated_and_keeps_the_old_directory() {
     let before = damaged();
     let mut states = 0;
@@ -150,6 +151,7 @@ fn an_interrupted_repair_can_be_repeated_and_keeps_the_old_directory() {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn a_repeated_repair_may_be_interrupted_as_well() {
     let before = damaged();
     let mut random = fastrand::Rng::with_seed(2);

@@ -70,6 +70,7 @@ fn spoil_each_block(start: impl Fn() -> SimFs, steps: &[Step], acked: &Model) ->
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn a_destroyed_block_holds_nothing_that_was_acknowledged() {
     for steps in [random_steps(4, 60), rounds(3, 120)] {
         let start = || SimFs::new().with_blocks_of(BLOCK);

@@ -268,7 +268,7 @@ const BOOTSTRAP: Scenario = Scenario {
     ..LOST_DISK
 };
 
-/// The scenarios that `cargo test` checks. Together they find every planted safety bug.
+/// The scenarios that `cargo system-tests` checks. Together they find every planted safety bug.
 pub fn quick() -> Vec<Scenario> {
     vec![
         PRE_VOTES,
