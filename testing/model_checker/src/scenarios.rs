@@ -5,8 +5,7 @@
 //! others.
 
 use crate::event::Node;
-use crate::goals::Goal;
-use crate::scenario::{DiskFault, Losses, MembershipChange, Scenario, Start};
+use crate::scenario::{DiskFault, Goal, Losses, MembershipChange, Scenario, Start};
 
 const ALL: &[Node] = &[1, 2, 3];
 
@@ -269,7 +268,7 @@ const BOOTSTRAP: Scenario = Scenario {
     ..LOST_DISK
 };
 
-/// The scenarios that `cargo test` checks. Together they find every planted safety bug.
+/// The scenarios that `cargo system-tests` checks. Together they find every planted safety bug.
 pub fn quick() -> Vec<Scenario> {
     vec![
         PRE_VOTES,
