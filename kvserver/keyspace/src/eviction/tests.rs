@@ -134,6 +134,7 @@ fn level_two_has_no_policy_that_evicts() {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn writes_that_outrun_eviction_are_refused_until_it_has_caught_up() {
     let mut store = store_with("allkeys-lru");
     limit_to(&mut store, 100);

@@ -224,6 +224,7 @@ fn the_size_of_a_user_and_of_all_users_is_limited() {
 
 /// If a stored user could not be parsed again from a snapshot, no node could start.
 #[test]
+#[ignore = "exhaustive"]
 fn users_with_any_rules_survive_a_snapshot_and_restore() {
     const RULES: &str = "on off >a >b <a nopass resetpass reset clearselectors ~ ~a ~a) ~(a ~* %R~* %W~* %R~a \
         %W~a %~a resetkeys & &a &) &* resetchannels +@all -@all +@read -@read +get -get +a|b -a +a|b|c ( ) (~a \

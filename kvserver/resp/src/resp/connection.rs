@@ -538,6 +538,12 @@ impl ClientSocket {
     pub(super) fn is_sleeping(&self) -> bool {
         self.processor().is_some_and(CommandProcessor::is_sleeping)
     }
+
+    /// Counts the time since `queued_at` as a wait of the input that a new connection already has.
+    /// A connection without input is waiting for its client, and that time does not count.
+    pub(in crate::resp) fn count_wait_for_accept(&mut self, queued_at: Instant) {
+        self.lateness.waits_since = (self.unread_in_socket() > 0).then_some(queued_at);
+    }
 }
 
 /// The memory that a request takes, with the copy from which it can be sent again.

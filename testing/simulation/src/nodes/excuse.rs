@@ -4,6 +4,9 @@
 //! fail, that check names the matching `Excuse`. A failure that `docs/guarantees.md` does not list as an exception is a
 //! bug in the product.
 
+use std::ops::Range;
+use std::time::Duration;
+
 use oarlock_kernel::Host;
 
 /// A reason for which a check may fail without a bug.
@@ -66,6 +69,11 @@ impl Excuse {
             Self::UnreachableGroup => "if the node reaches none of the group's other replicas",
         }
     }
+}
+
+/// Whether two spans of time have a moment in common.
+pub(super) fn overlap(one: &Range<Duration>, other: &Range<Duration>) -> bool {
+    one.start <= other.end && other.start <= one.end
 }
 
 #[cfg(test)]

@@ -8,9 +8,9 @@ use oarlock_kernel::elapsed;
 use parking_lot::Mutex;
 
 use super::excuse::Excuse;
+use super::excuse::overlap;
 use super::features::Feature;
 use super::plan::Plan;
-use super::world::overlap;
 
 /// A session holds replies of this total size. A reply that does not fit moves to the cache.
 pub(super) const SESSION_BYTES: usize = 1 << 20;

@@ -14,7 +14,7 @@ use oarlock_sync::random::SplitMix64;
 use parking_lot::Mutex;
 
 use super::coverage::Activity;
-use super::excuse::Excuse;
+use super::excuse::{Excuse, overlap};
 use super::features::Feature;
 use super::known_bugs::KnownBug;
 use super::large_replies::LargeReplies;
@@ -424,10 +424,6 @@ impl OpenExcuse<'_> {
     pub(super) fn end_in(self, time: Duration) {
         self.world.excuses.lock()[self.position].1.end = elapsed() + time;
     }
-}
-
-pub(super) fn overlap(one: &Range<Duration>, other: &Range<Duration>) -> bool {
-    one.start <= other.end && other.start <= one.end
 }
 
 /// The time until the next *beat*. Beats are periodic moments at which many clients send a command

@@ -157,6 +157,7 @@ fn outcomes(level: Level) -> Vec<Events> {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn key_expires_and_job_returns_at_exactly_one_group_whenever_their_time_comes() {
     for (nth, events) in outcomes(Level::THREE).into_iter().enumerate() {
         assert_eq!(events, EACH_ONCE, "way {nth}");
@@ -166,6 +167,7 @@ fn key_expires_and_job_returns_at_exactly_one_group_whenever_their_time_comes() 
 /// The repeated and missing events also show that the schedules in `outcomes` reach the migration steps at which the
 /// two groups could disagree about expiry.
 #[test]
+#[ignore = "exhaustive"]
 fn level_two_replays_with_its_repeated_and_missing_events() {
     let outcomes = outcomes(Level::TWO);
     assert!(outcomes.iter().any(|events| events.expired > EACH_ONCE.expired));

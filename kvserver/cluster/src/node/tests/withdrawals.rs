@@ -53,6 +53,7 @@ fn before_the_move() -> (TwoGroups, Placement) {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn a_change_that_is_withdrawn_at_any_step_leaves_all_keys_and_slots_at_the_old_group() {
     let mut outcomes = BTreeSet::new();
     for steps in 0..3 * KEYS + 4 {

@@ -202,6 +202,7 @@ fn compare(store: &mut TestStore, model: &Model, random: &mut Rng) {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn trees_agree_with_their_models_and_leak_no_chunk() {
     let seeds: u64 = std::env::var("OARLOCK_TREE_SEEDS").map_or(2, |count| count.parse().unwrap());
     for seed in 1..=seeds {

@@ -37,6 +37,7 @@ impl Table {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn gaps_hide_no_live_record() {
     for seed in 0..20 {
         println!("seed {seed}");

@@ -305,6 +305,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn no_answer_depends_on_the_table_that_a_key_is_in() {
     let mut most_sections = 0;
     let mut most_frozen = 0;

@@ -3,8 +3,6 @@
 
 use std::time::Instant;
 
-use super::ClientSocket;
-
 #[derive(Default)]
 pub(in crate::resp) struct Lateness {
     /// When a command was last parsed or a request was partly executed, or since when a new connection's first input
@@ -31,14 +29,6 @@ impl Lateness {
 
     pub(in crate::resp) fn is_draining(&self) -> bool {
         self.drains_until().is_some()
-    }
-}
-
-impl ClientSocket {
-    /// Counts the time since `queued_at` as a wait of the input that a new connection already has.
-    /// A connection without input is waiting for its client, and that time does not count.
-    pub(in crate::resp) fn count_wait_for_accept(&mut self, queued_at: Instant) {
-        self.lateness.waits_since = (self.unread_in_socket() > 0).then_some(queued_at);
     }
 }
 

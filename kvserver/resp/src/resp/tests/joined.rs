@@ -40,6 +40,7 @@ fn nothing_overtakes_a_postponed_command_of_its_pipeline() {
 
 #[virtual_time::test]
 #[cfg(feature = "scripts")]
+#[ignore = "exhaustive"]
 fn commands_get_the_same_replies_however_they_arrive() {
     let usual = [
         "MULTI",

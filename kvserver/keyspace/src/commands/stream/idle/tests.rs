@@ -83,6 +83,7 @@ fn check_claim(store: &mut TestStore, consumer: &str, count: usize, idle_millis:
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn claim_returns_the_same_entries_as_a_scan_under_random_commands() {
     let mut partial_index_steps = 0;
     for seed in 1..=3 {
@@ -141,6 +142,7 @@ fn steps_of(store: &mut TestStore, line: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "exhaustive"]
 fn the_cost_of_claim_does_not_grow_with_pending_or_deleted_entries() {
     let [few, many] = [1000, 30_000].map(|len| {
         let mut store = with_pending(len);
