@@ -1,5 +1,5 @@
 # Generated from deploy/helm/oarlock by `.ci/chart write`. Before you apply it, name your registry in `image`, and
-# create the secret `oarlock`: see docs/operate/kubernetes.md, also for a cluster of version 0.2.0.
+# create the secret `oarlock`: see docs/operate/kubernetes.md.
 ---
 # Source: oarlock/templates/disruption-budget.yaml
 apiVersion: policy/v1

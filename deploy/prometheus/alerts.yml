@@ -2,7 +2,7 @@
 groups:
   - name: oarlock
     rules:
-      # The best that any node of each cluster knows. One job may have several clusters, and nodes before 0.4.0 name none.
+      # The best that any node of each cluster knows. One job may have several clusters, and a node may name none.
       - record: cluster_id_group:oarlock_has_leader:max
         expr: |
           max by (job, namespace, cluster_id, group) (
