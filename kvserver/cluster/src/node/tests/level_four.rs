@@ -1,6 +1,6 @@
 //! Checks that the shares of `maxmemory` during a slot migration, which are new in feature level 4, stay as released.
 
-use super::level_three::{execute, raise, replay};
+use super::level_three::{execute, raise};
 use super::seeded::{PAGE_BYTES, Run, command};
 use super::*;
 

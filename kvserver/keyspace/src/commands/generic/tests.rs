@@ -2,7 +2,6 @@
 
 use crate::collection::tests::TestStore;
 use crate::keyspace::Keyspace;
-use crate::level::Level;
 use crate::operation::{Op, Protocol};
 use crate::typed_scan_of;
 

@@ -77,7 +77,7 @@ fn a_pop_does_not_time_out_while_there_is_an_element_that_no_older_waiter_was_wo
     let _older = port.waiter(1, "BLPOP q 0");
 
     // The push goes to a state whose entries this node does not hear of.
-    let mut unseen = TestMachine::default();
+    let unseen = TestMachine::default();
     port.store.state.lock().machine = unseen;
     let mut client = port.connect();
     exchange(&mut client, "RPUSH q a\r\n", ":1\r\n");
