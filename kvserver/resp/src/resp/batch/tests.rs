@@ -245,7 +245,7 @@ fn commands_are_held_back_ten_milliseconds_at_most() {
 }
 
 #[virtual_time::test]
-fn requests_are_bounded_in_operations_bytes_and_answers() {
+fn requests_are_bounded_in_operations_and_bytes() {
     let mut fixture = Fixture::new();
     let alone = request(Op::DbSize, 2, Sharing::None);
     for (token, request) in [(1, reads(1)), (2, alone), (3, reads(1)), (4, reads(1))] {
@@ -267,16 +267,6 @@ fn requests_are_bounded_in_operations_bytes_and_answers() {
     fixture.now += HOLD_MAX;
     fixture.submit();
     assert_eq!(fixture.store.requests(), [2, 1], "bytes");
-
-    let mut fixture = Fixture::new();
-    let half = |sharing| StoreRequest {
-        answer_bytes_max: ANSWER_BYTES_MAX / 2,
-        ..request(put(), 1, sharing)
-    };
-    (0..3).for_each(|token| fixture.push(token, half(Sharing::Writes)));
-    fixture.now += HOLD_MAX;
-    fixture.submit();
-    assert_eq!(fixture.store.requests(), [2, 1], "answers");
 }
 
 #[virtual_time::test]

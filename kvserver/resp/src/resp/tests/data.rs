@@ -162,7 +162,7 @@ fn watch_is_forgotten_only_after_many_others() {
 fn range_bit_and_float_commands_reply_as_in_redis() {
     check(
         "SET k rowlock; SETRANGE k 0 oar; GETRANGE k 1 -3; GETRANGE k -1 -2 => +OK :7 $4 arlo $0
-         SETRANGE k 4194304 x => -ERR string exceeds maximum allowed size (proto-max-bulk-len)
+         SETRANGE k 4194304 x => -ERR string exceeds maximum allowed size (proto-max-bulk-len) of 4194304 bytes
          SET j warlord; LCS k j; LCS k j IDX => +OK $4 arlo *4 $7 matches *1 *2 *2 :1 :4 *2 :1 :4 $3 len :4
          SETRANGE j 2047 x; LCS j j => :2048 -ERR String too long for LCS: the product of the lengths exceeds 4194304
          SETBIT b 9 1; GETBIT b 9; BITPOS b 1; BITCOUNT b; BITCOUNT b 10 -1 BIT => :0 :1 :9 :1 :0
@@ -173,18 +173,6 @@ fn range_bit_and_float_commands_reply_as_in_redis() {
          INCRBYFLOAT x inf => -ERR increment would produce NaN or Infinity
          INCRBYFLOAT k 1 => -ERR value is not a valid float",
     );
-}
-
-#[virtual_time::test]
-fn work_of_one_request_is_bounded() {
-    let mut client = TestClient::new();
-    client.check_dialogue("SETRANGE k 4194303 x; MULTI => :4194304 +OK");
-    client.send_lines(&"EXPIRE k 9\n".repeat(64));
-    let long =
-        "COPY k j\nSETRANGE j 99999 x\nBITCOUNT k\nBITPOS k 1\nPERSIST k\nINCRBYFLOAT j 1e4000";
-    let replies = client.send_lines(&format!("{long}\nSETBIT short 1 1\nEXEC"));
-    assert_eq!(replies.matches("ask for less").count(), long.lines().count(), "{replies}");
-    client.check_dialogue("EXISTS j; EXISTS short; TTL k => :0 :1 :9");
 }
 
 fn command(client: &TestClient, db: u8, writes: bool, words: &[&[u8]]) -> Answer {

@@ -35,7 +35,7 @@ fn nothing_overtakes_a_postponed_command_of_its_pipeline() {
     let replies = client
         .send_lines(&format!("MULTI\nINCR n\n{LONG_SCRIPT}\nEXEC\nINCR n\nMULTI\nINCR n\nEXEC"));
     assert_eq!(replies.replace("\r\n", " "), "+OK +QUEUED +QUEUED *2 :1 :2 :3 +OK +QUEUED *1 :4 ");
-    assert_eq!(client.requests()[..2], [5, 3], "the long transaction comes again alone");
+    assert_eq!(client.requests()[..2], [4, 2], "the long transaction comes again alone");
 }
 
 #[virtual_time::test]

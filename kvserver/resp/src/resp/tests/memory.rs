@@ -126,10 +126,10 @@ fn largest_client_is_evicted_and_the_others_go_on() {
     let unfinished = set('h', 4 * MIB);
     let (begun, rest) = unfinished.split_at(4 * MIB);
     half.write_all(begun.as_bytes()).unwrap();
-    paused.write_all("GET k\r\n".repeat(7).as_bytes()).unwrap();
+    paused.write_all(b"MGET k k k k k k k\r\n").unwrap();
     port.wait_for_info("evicted_clients", |count| count == 1);
 
-    assert_eq!(first_words(&paused, usize::MAX), ["-UNKNOWNRESULT"; 7]);
+    assert_eq!(first_words(&paused, usize::MAX), ["-UNKNOWNRESULT"]);
     exchange(&mut half, rest, "+OK\r\n");
     exchange(&mut queued, "EXEC\r\n", "*1\r\n+OK\r\n");
     exchange(&mut quick, "PING\r\n", "+PONG\r\n");

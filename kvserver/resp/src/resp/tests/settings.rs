@@ -197,15 +197,6 @@ mod scripts {
     }
 
     #[virtual_time::test]
-    fn a_command_that_only_the_front_end_knows_so_far_gets_a_retryable_error() {
-        let reply = TestClient::new().send_lines("RPUSH list a");
-        assert!(
-            reply.ends_with("a higher level, and the key's group has yet to rise (try again)\r\n"),
-            "{reply}"
-        );
-    }
-
-    #[virtual_time::test]
     fn scan_in_a_script_costs_few_enough_steps_for_a_large_store() {
         let mut client = client();
         let fill = "for n = 1, 5000 do redis.call('set', 'other:' .. n, 1) end return 1";

@@ -18,10 +18,9 @@ fn only_the_event_loop_sends_requests_to_the_store() {
     port.store.state.lock().delay = Some(Duration::from_millis(20));
     let mut client = port.connect();
 
-    // Each transaction is a request of its own, which is sent when the previous one is answered.
-    let transaction = "MULTI\r\nINCR k\r\nEXEC\r\n";
-    let reply = |n| format!("+OK\r\n+QUEUED\r\n*1\r\n:{n}\r\n");
-    exchange(&mut client, &transaction.repeat(3), &[reply(1), reply(2), reply(3)].concat());
+    // The `PING` ends a request, and the next one is sent when that is answered.
+    let replies = ":1\r\n+PONG\r\n:2\r\n+PONG\r\n:3\r\n+PONG\r\n";
+    exchange(&mut client, &"INCR k\r\nPING\r\n".repeat(3), replies);
     assert_eq!(port.store.state.lock().callers, ["resp-0"; 3]);
 }
 
