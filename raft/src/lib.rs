@@ -118,7 +118,9 @@ pub use replicated::{
 pub use rules::HealthIssue;
 #[doc(hidden)]
 pub use rules::Stall;
-pub use types::{Entry, EntryId, EntryKind, Index, Part, PeerId, Snapshot, SnapshotMeta, Term};
+pub use types::{
+    Entry, EntryId, EntryKind, Index, PeerId, Snapshot, SnapshotFile, SnapshotMeta, Term,
+};
 
 #[cfg(feature = "mistakes")]
 pub use mistake::{Mistake, VARIABLE as MISTAKE_VARIABLE};

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use oarlock_storage::{Entry, EntryId, Part, Snapshot, SnapshotMeta};
+pub use oarlock_storage::{Entry, EntryId, Snapshot, SnapshotFile, SnapshotMeta};
 
 /// A term: the logical clock of section 5.1. A peer's term never decreases.
 pub type Term = u64;

@@ -47,6 +47,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod bytes;
+mod compaction;
 mod disk;
 mod entry;
 mod error;
@@ -55,7 +56,6 @@ mod fs;
 pub mod inspect;
 mod log_shape;
 mod memory;
-mod merge;
 mod payload;
 mod persister;
 mod snapshot;
@@ -64,6 +64,8 @@ mod storage_id;
 mod tests;
 
 pub use bytes::SnapshotBytes;
+#[doc(hidden)]
+pub use compaction::{Compaction, CompactionWriter};
 #[doc(hidden)]
 pub use disk::bootstrap_permit::BootstrapPermit;
 #[doc(hidden)]
@@ -78,13 +80,11 @@ pub use fs::simulation::disk::{Fault as SimFault, SimFs, Unmade as SimUnmade};
 #[cfg(any(test, feature = "power-cut"))]
 pub use fs::simulation::power_cut::PowerCut;
 pub use memory::{MemoryPersister, MemoryRoom};
-#[doc(hidden)]
-pub use merge::{PartMerge, PartWriter};
 pub use payload::Payload;
 #[doc(hidden)]
 pub use persister::Scrubber;
 pub use persister::{
     Batch, Persister, Recovered, SnapshotStage, SnapshotWriter, Spill, StagedSnapshot,
 };
-pub use snapshot::{Part, Snapshot, SnapshotMeta};
+pub use snapshot::{Snapshot, SnapshotFile, SnapshotMeta};
 pub use storage_id::StorageId;

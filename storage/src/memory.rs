@@ -7,10 +7,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::log_shape::LogShape;
-use crate::snapshot::PartId;
+use crate::snapshot::SnapshotFileId;
 use crate::{
-    Batch, Entry, Part, PartWriter, Persister, Recovered, Snapshot, SnapshotMeta, SnapshotStage,
-    SnapshotWriter, StagedSnapshot, StorageError, StorageId,
+    Batch, CompactionWriter, Entry, Persister, Recovered, Snapshot, SnapshotFile, SnapshotMeta,
+    SnapshotStage, SnapshotWriter, StagedSnapshot, StorageError, StorageId,
 };
 
 /// Durable state that lives as long as its handles.
@@ -149,16 +149,16 @@ impl Persister for MemoryPersister {
         let written = staged.handle.downcast::<StagedContent>().expect("staged by this persister");
         let snapshot = Snapshot::on(&written.below, staged.meta, Arc::new(written.content));
         let mut state = self.state.lock();
-        let current = state.snapshot.as_ref().map_or(&[][..], Snapshot::parts);
+        let current = state.snapshot.as_ref().map_or(&[][..], Snapshot::files);
         let mut rest = current.iter();
-        let is_next = |below: &Part| {
-            if below.id().is_merged() {
+        let is_next = |below: &SnapshotFile| {
+            if below.id().is_compacted() {
                 rest.any(|now| now.last_included == below.last_included)
             } else {
                 rest.next().is_some_and(|now| below.is(now))
             }
         };
-        assert!(written.below.iter().all(is_next), "reused parts are of the current snapshot");
+        assert!(written.below.iter().all(is_next), "reused files are of the current snapshot");
 
         // Check everything first, so that an invalid call changes nothing before it panics.
         state.shape.check(batch);
@@ -197,23 +197,29 @@ impl SnapshotStage for MemoryStage {
     fn begin(
         &self,
         meta: SnapshotMeta,
-        below: &[Part],
+        below: &[SnapshotFile],
     ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let written = StagedContent { below: below.to_vec(), content: Vec::new() };
         Ok(Box::new(MemoryWriter { meta, written }))
     }
 
-    fn begin_merged(&self, last: &Part) -> Result<Option<Box<dyn PartWriter>>, StorageError> {
-        Ok(Some(Box::new(MergedContent { id: last.id().after_merge(), content: Vec::new() })))
+    fn begin_compaction(
+        &self,
+        last: &SnapshotFile,
+    ) -> Result<Option<Box<dyn CompactionWriter>>, StorageError> {
+        Ok(Some(Box::new(MemoryCompactionWriter {
+            id: last.id().after_compaction(),
+            content: Vec::new(),
+        })))
     }
 }
 
-struct MergedContent {
-    id: PartId,
+struct MemoryCompactionWriter {
+    id: SnapshotFileId,
     content: Vec<u8>,
 }
 
-impl Write for MergedContent {
+impl Write for MemoryCompactionWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.content.write(bytes)
     }
@@ -223,13 +229,13 @@ impl Write for MergedContent {
     }
 }
 
-impl PartWriter for MergedContent {
+impl CompactionWriter for MemoryCompactionWriter {
     fn len_bytes(&self) -> u64 {
         self.content.len() as u64
     }
 
-    fn finish_part(self: Box<Self>) -> Result<Part, StorageError> {
-        Ok(Part::with_id(self.id, Arc::new(self.content)))
+    fn finish(self: Box<Self>) -> Result<SnapshotFile, StorageError> {
+        Ok(SnapshotFile::with_id(self.id, Arc::new(self.content)))
     }
 }
 
@@ -239,7 +245,7 @@ struct MemoryWriter {
 }
 
 struct StagedContent {
-    below: Vec<Part>,
+    below: Vec<SnapshotFile>,
     content: Vec<u8>,
 }
 

@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::{
-    Entry, HardState, Part, PartWriter, Payload, Snapshot, SnapshotMeta, StorageError, StorageId,
+    CompactionWriter, Entry, HardState, Payload, Snapshot, SnapshotFile, SnapshotMeta,
+    StorageError, StorageId,
 };
 
 /// A peer's durable state. One thread at a time changes it, usually the log writer.
@@ -155,22 +156,25 @@ pub struct Recovered {
 /// after a crash at the next opening.
 pub trait SnapshotStage: Send + Sync {
     /// Begins an incremental or full snapshot with the metadata `meta`. Its content consists of the
-    /// existing parts `below`, which are reused, followed by one new part. The caller writes the
-    /// new part to the returned writer.
+    /// existing files `below`, which are reused, followed by one new file. The caller writes the
+    /// new file to the returned writer.
     ///
-    /// `below` must be empty, or be the first parts of the current snapshot, in order. Consecutive
-    /// parts among them may be replaced by the result of compacting them.
+    /// `below` must be empty, or be the first files of the current snapshot, in order. Consecutive
+    /// files among them may be replaced by the result of compacting them.
     fn begin(
         &self,
         meta: SnapshotMeta,
-        below: &[Part],
+        below: &[SnapshotFile],
     ) -> Result<Box<dyn SnapshotWriter>, StorageError>;
 
-    /// Begins to store the output of a compaction, which combines consecutive snapshot parts into
-    /// one. `last` is the newest of the input parts. The default returns `None`, which means that
+    /// Begins to store the output of a compaction, which combines consecutive snapshot files into
+    /// one. `last` is the newest of the input files. The default returns `None`, which means that
     /// the persister does not support compaction.
     #[doc(hidden)]
-    fn begin_merged(&self, last: &Part) -> Result<Option<Box<dyn PartWriter>>, StorageError> {
+    fn begin_compaction(
+        &self,
+        last: &SnapshotFile,
+    ) -> Result<Option<Box<dyn CompactionWriter>>, StorageError> {
         let _ = last;
         Ok(None)
     }

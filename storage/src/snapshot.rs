@@ -1,9 +1,9 @@
 //! Snapshots, as seen by the code that reads them.
 //!
-//! A snapshot's content consists of one or more *parts*. Only the last part is written for this
+//! A snapshot's content consists of one or more files. Only the last file is written for this
 //! snapshot, and the others are shared with earlier snapshots. A state machine with a large state
-//! can therefore write only what has changed. Compaction (a *merge* in the code) combines
-//! consecutive parts into one, which replaces them in a later snapshot.
+//! can therefore write only what has changed. Compaction combines consecutive files into one, which
+//! replaces them in a later snapshot.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -23,59 +23,67 @@ pub struct SnapshotMeta {
     pub configuration: Arc<[u8]>,
 }
 
-/// Identifies a part within one persister.
+/// Identifies a snapshot file within one persister.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct PartId {
+pub(crate) struct SnapshotFileId {
     pub(crate) last_included: EntryId,
-    /// The *merge count*, which keeps the file names of compacted parts distinct. It is 0 for a
-    /// part that a snapshot wrote. The output of a compaction has the same `last_included` as its
-    /// newest input part, and a merge count that is one higher.
-    pub(crate) merges: u32,
+    /// The *compaction count*, which keeps the names of compacted files distinct. It is 0 for a
+    /// file that a snapshot wrote. The output of a compaction has the same `last_included` as its
+    /// newest input file, and a compaction count that is one higher.
+    pub(crate) compaction_count: u32,
 }
 
-impl PartId {
-    /// The id for the output of a compaction whose newest input is this part.
-    pub(crate) fn after_merge(self) -> Self {
-        Self { merges: self.merges + 1, ..self }
+impl SnapshotFileId {
+    /// The id for the output of a compaction whose newest input is this file.
+    pub(crate) fn after_compaction(self) -> Self {
+        Self { compaction_count: self.compaction_count + 1, ..self }
     }
 
-    pub(crate) fn is_merged(self) -> bool {
-        self.merges > 0
+    pub(crate) fn is_compacted(self) -> bool {
+        self.compaction_count > 0
     }
 }
 
-impl From<EntryId> for PartId {
+impl From<EntryId> for SnapshotFileId {
     fn from(last_included: EntryId) -> Self {
-        Self { last_included, merges: 0 }
+        Self { last_included, compaction_count: 0 }
     }
 }
 
-/// A part of a snapshot's content. Clones share the bytes, which stay readable even after the
-/// snapshot is removed.
+/// One of the files that hold a snapshot's content. Clones share the bytes, which stay
+/// readable even after the snapshot is removed.
 #[derive(Clone)]
-pub struct Part {
-    /// The last entry of the snapshot for which this part was written.
+pub struct SnapshotFile {
+    /// The last entry of the snapshot for which this file was written.
     pub last_included: EntryId,
-    merges: u32,
+    compaction_count: u32,
     content: Arc<dyn SnapshotBytes>,
-    /// The persister's handle to this part's file, if the part is the output of a compaction that
+    /// The persister's handle to this file, if it is the output of a compaction that
     /// ran since the persister was opened. Such a file starts with a temporary name, and the
     /// persister needs the handle to give it its final name.
     pub(crate) handle: Option<Arc<dyn Any + Send + Sync>>,
 }
 
-impl Part {
-    /// The part that was written for the snapshot up to `last_included`.
+impl SnapshotFile {
+    /// The file that was written for the snapshot up to `last_included`.
     pub fn new(last_included: EntryId, content: Arc<dyn SnapshotBytes>) -> Self {
         Self::with_id(last_included.into(), content)
     }
 
-    pub(crate) fn with_id(id: PartId, content: Arc<dyn SnapshotBytes>) -> Self {
-        Self { last_included: id.last_included, merges: id.merges, content, handle: None }
+    pub(crate) fn with_id(id: SnapshotFileId, content: Arc<dyn SnapshotBytes>) -> Self {
+        Self {
+            last_included: id.last_included,
+            compaction_count: id.compaction_count,
+            content,
+            handle: None,
+        }
     }
 
-    pub(crate) fn id(&self) -> PartId {
-        PartId { last_included: self.last_included, merges: self.merges }
+    pub(crate) fn id(&self) -> SnapshotFileId {
+        SnapshotFileId {
+            last_included: self.last_included,
+            compaction_count: self.compaction_count,
+        }
     }
 
     /// See [`SnapshotBytes::expect_lookups`].
@@ -100,21 +108,21 @@ impl Part {
     }
 
     /// Returns a payload that refers to `bytes` without copying them. Returns `None` if they do not
-    /// point into this part, or are 4 GiB or longer.
+    /// point into this file, or are 4 GiB or longer.
     pub fn share(&self, bytes: &[u8]) -> Option<Payload> {
         let at = position_in(self, bytes)?;
         let slice = Slice { content: Arc::clone(&self.content), range: at..at + bytes.len() };
         Some(Payload::part(Arc::new(slice), 0, bytes.len().try_into().ok()?))
     }
 
-    /// Whether both values are clones of one part, and not merely equal in content.
+    /// Whether both values are clones of one file, and not merely equal in content.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.content, &other.content)
     }
 }
 
-/// A range of a part. A [`Payload`] has only a 32-bit offset, so it needs this indirection to point
-/// into a part that is larger than 4 GiB.
+/// A range of a file. A [`Payload`] has only a 32-bit offset, so it needs this indirection to point
+/// into a file that is larger than 4 GiB.
 struct Slice {
     content: Arc<dyn SnapshotBytes>,
     range: Range<usize>,
@@ -130,7 +138,7 @@ impl SnapshotBytes for Slice {
     }
 }
 
-impl Deref for Part {
+impl Deref for SnapshotFile {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -138,9 +146,9 @@ impl Deref for Part {
     }
 }
 
-impl fmt::Debug for Part {
+impl fmt::Debug for SnapshotFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Part({}, {} bytes)", self.last_included, self.len())
+        write!(f, "SnapshotFile({}, {} bytes)", self.last_included, self.len())
     }
 }
 
@@ -150,8 +158,8 @@ impl fmt::Debug for Part {
 pub struct Snapshot {
     /// The snapshot's metadata.
     pub meta: SnapshotMeta,
-    /// The parts in order; there is at least one.
-    parts: Arc<[Part]>,
+    /// The files in order; there is at least one.
+    files: Arc<[SnapshotFile]>,
 }
 
 impl Snapshot {
@@ -160,28 +168,28 @@ impl Snapshot {
         Self::on(&[], meta, content)
     }
 
-    /// A snapshot of `meta` whose content is the parts `below`, followed by `content`.
-    pub fn on(below: &[Part], meta: SnapshotMeta, content: Arc<dyn SnapshotBytes>) -> Self {
-        let last = Part::new(meta.last_included, content);
-        let parts = below.iter().cloned().chain([last]).collect();
-        Self { meta, parts }
+    /// A snapshot of `meta` whose content is the files `below`, followed by `content`.
+    pub fn on(below: &[SnapshotFile], meta: SnapshotMeta, content: Arc<dyn SnapshotBytes>) -> Self {
+        let last = SnapshotFile::new(meta.last_included, content);
+        let files = below.iter().cloned().chain([last]).collect();
+        Self { meta, files }
     }
 
-    /// The parts of the content, in their order.
-    pub fn parts(&self) -> &[Part] {
-        &self.parts
+    /// The files of the content, in their order.
+    pub fn files(&self) -> &[SnapshotFile] {
+        &self.files
     }
 
-    /// The length of the longest part, in bytes. This estimates the size of the state better than
-    /// [`len`](Self::len) does, because that total also counts old values that later parts have
+    /// The length of the longest file, in bytes. This estimates the size of the state better than
+    /// [`len`](Self::len) does, because that total also counts old values that later files have
     /// overwritten.
-    pub fn len_of_longest_part(&self) -> usize {
-        self.parts.iter().map(|part| part.len()).max().expect("there is a part")
+    pub fn len_of_longest_file(&self) -> usize {
+        self.files.iter().map(|file| file.len()).max().expect("there is a file")
     }
 
     /// The length of the content in bytes.
     pub fn len(&self) -> usize {
-        self.parts.iter().map(|part| part.len()).sum()
+        self.files.iter().map(|file| file.len()).sum()
     }
 
     /// Whether the content is empty.
@@ -189,22 +197,22 @@ impl Snapshot {
         self.len() == 0
     }
 
-    /// The whole content. It is copied if there are several parts.
+    /// The whole content. It is copied if there are several files.
     pub fn bytes(&self) -> Cow<'_, [u8]> {
-        match &*self.parts {
+        match &*self.files {
             [only] => Cow::Borrowed(only),
-            parts => Cow::Owned(parts.iter().map(Deref::deref).collect::<Vec<_>>().concat()),
+            files => Cow::Owned(files.iter().map(Deref::deref).collect::<Vec<_>>().concat()),
         }
     }
 
-    /// Runs [`Part::check`] on `len` bytes from offset `at`.
+    /// Runs [`SnapshotFile::check`] on `len` bytes from offset `at`.
     pub fn check(&self, at: usize, len: usize) -> Result<(), StorageError> {
         let mut begin = 0;
         let end = at.saturating_add(len);
-        for part in self.parts() {
-            let within = |at: usize| at.saturating_sub(begin).min(part.len());
-            part.check(within(at)..within(end))?;
-            begin += part.len();
+        for file in self.files() {
+            let within = |at: usize| at.saturating_sub(begin).min(file.len());
+            file.check(within(at)..within(end))?;
+            begin += file.len();
         }
         Ok(())
     }
@@ -213,10 +221,10 @@ impl Snapshot {
     pub fn copy(&self, at: usize, len: usize) -> Vec<u8> {
         let mut skipped = at;
         let mut copy = Vec::with_capacity(len.min(self.len()));
-        for part in self.parts() {
-            let rest = &part[skipped.min(part.len())..];
+        for file in self.files() {
+            let rest = &file[skipped.min(file.len())..];
             copy.extend_from_slice(&rest[..rest.len().min(len - copy.len())]);
-            skipped = skipped.saturating_sub(part.len());
+            skipped = skipped.saturating_sub(file.len());
         }
         copy
     }
@@ -225,8 +233,8 @@ impl Snapshot {
 impl fmt::Debug for Snapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let len = self.len();
-        let parts = self.parts.len();
-        write!(f, "Snapshot({}, {len} bytes in {parts} parts)", self.meta.last_included)
+        let files = self.files.len();
+        write!(f, "Snapshot({}, {len} bytes in {files} files)", self.meta.last_included)
     }
 }
 
@@ -236,13 +244,14 @@ mod tests {
 
     fn of(texts: &[&str]) -> Snapshot {
         let (last, below) = texts.split_last().unwrap();
-        let part = |text: &&str| Part::new(EntryId::default(), Arc::new(text.as_bytes().to_vec()));
-        let below: Vec<Part> = below.iter().map(part).collect();
+        let file =
+            |text: &&str| SnapshotFile::new(EntryId::default(), Arc::new(text.as_bytes().to_vec()));
+        let below: Vec<SnapshotFile> = below.iter().map(file).collect();
         Snapshot::on(&below, SnapshotMeta::default(), Arc::new(last.as_bytes().to_vec()))
     }
 
     #[test]
-    fn parts_are_read_as_one_content() {
+    fn files_are_read_as_one_content() {
         for texts in
             [&["one two three"][..], &["one ", "two", "", " three"], &["", "one two three"]]
         {

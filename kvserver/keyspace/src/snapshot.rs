@@ -109,17 +109,17 @@ impl Keyspace {
     }
 }
 
-/// Finds the sections in each file (*part*) of `snapshot`. Parts and sections are returned oldest first. An error says
+/// Finds the sections in each file of `snapshot`. Files and sections are returned oldest first. An error says
 /// what is wrong.
 pub fn sections_of(snapshot: &Snapshot) -> Result<Vec<Vec<Section>>, String> {
-    let mut parts = Vec::new();
+    let mut files = Vec::new();
     let mut section_count = 0;
-    for part in snapshot.parts() {
+    for file in snapshot.files() {
         // A section's length is stored at its end, so the sections are found from last to first.
         let mut sections = Vec::new();
-        let mut end = part.len();
+        let mut end = file.len();
         while end > 0 {
-            let section = Section::last_of(part, end)?;
+            let section = Section::last_of(file, end)?;
             end = section.layout.begin;
             sections.insert(0, section);
 
@@ -130,11 +130,11 @@ pub fn sections_of(snapshot: &Snapshot) -> Result<Vec<Vec<Section>>, String> {
         }
 
         if sections.is_empty() {
-            return Err("a part is empty".to_owned());
+            return Err("a snapshot file is empty".to_owned());
         }
-        parts.push(sections);
+        files.push(sections);
     }
-    Ok(parts)
+    Ok(files)
 }
 
 /// Snapshots of a keyspace without a service around it.

@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use oarlock_keyspace::tree::OlderTables;
-use oarlock_raft::{Frozen, Part};
-use oarlock_storage::PartMerge;
+use oarlock_raft::{Frozen, SnapshotFile};
+use oarlock_storage::Compaction;
 
 use super::reclaim::Reclaim;
 use super::snapshot::Head;
@@ -17,8 +17,8 @@ use super::snapshot::Head;
 pub struct FrozenKv {
     pub(super) head: Head,
     pub(super) tables: OlderTables,
-    /// The snapshot files (*parts*) that the new snapshot reuses from the previous one.
-    pub(super) kept_parts: Vec<Part>,
+    /// The snapshot files that the new snapshot reuses from the previous one.
+    pub(super) kept_files: Vec<SnapshotFile>,
     /// About how many bytes will be written.
     pub(super) len_hint: u64,
     /// The approximate size of the state if it were written as a single file.
@@ -27,8 +27,8 @@ pub struct FrozenKv {
 }
 
 impl Frozen for FrozenKv {
-    fn below(&self) -> &[Part] {
-        &self.kept_parts
+    fn below(&self) -> &[SnapshotFile] {
+        &self.kept_files
     }
 
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
@@ -42,15 +42,15 @@ impl Frozen for FrozenKv {
         Some(self.len_hint)
     }
 
-    fn next_merge(
+    fn next_compaction(
         &self,
-        parts: &[Part],
+        files: &[SnapshotFile],
         busy: &[Range<usize>],
-    ) -> Option<(Range<usize>, Box<dyn PartMerge>)> {
+    ) -> Option<(Range<usize>, Box<dyn Compaction>)> {
         if matches!(self.reclaim, Reclaim::Later) {
             return None;
         }
-        self.tables.next_merge(parts, busy, self.whole_bytes)
+        self.tables.next_compaction(files, busy, self.whole_bytes)
     }
 
     fn try_yield(&self) -> bool {

@@ -38,7 +38,7 @@ use oarlock_front_end::listeners::change_feed::ChangeFeed;
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::clock::{Stamp, Timing};
 use oarlock_keyspace::tree::compaction::{
-    DiskRoom, Policy, all_parts_kept, parts_kept, parts_kept_with_background_merges,
+    DiskRoom, Policy, all_files_kept, files_kept, files_kept_with_background_compaction,
 };
 use oarlock_keyspace::{
     Answer, Answers, Database, Keyspace, Level, LogEntry, Op, Settings, check_supported,
@@ -445,7 +445,7 @@ impl KvMachine {
     /// Freezing is cheap: it copies only the `WATCH` state, and one pointer for each session. `current` is the previous
     /// snapshot, if the new snapshot may reuse its files.
     pub fn freeze_state(&mut self, current: Option<&Snapshot>, room: Room) -> FrozenKv {
-        self.freeze_by(parts_kept, current, room)
+        self.freeze_by(files_kept, current, room)
     }
 
     /// The approximate size of the state if it were written as a single snapshot file.
@@ -477,9 +477,9 @@ impl KvMachine {
         }
 
         let policy = match reclaim {
-            Reclaim::ByRewrite(_) => parts_kept,
-            Reclaim::ByMerges => parts_kept_with_background_merges,
-            Reclaim::Later => all_parts_kept,
+            Reclaim::ByRewrite(_) => files_kept,
+            Reclaim::ByCompaction => files_kept_with_background_compaction,
+            Reclaim::Later => all_files_kept,
         };
         FrozenKv { reclaim, ..self.freeze_by(policy, current, room) }
     }
@@ -488,7 +488,7 @@ impl KvMachine {
         // If disk space is short, reuse every file, so that the snapshot adds only the changes.
         let policy = match room {
             Room::Enough => self.compaction.unwrap_or(policy),
-            Room::Short => all_parts_kept,
+            Room::Short => all_files_kept,
         };
         let sessions_bytes = self.sessions.len_bytes() as u64;
         let tables = self.keyspace.tree.freeze(current, sessions_bytes, policy);
@@ -499,8 +499,8 @@ impl KvMachine {
             head: Head::new(&self.sessions, &self.keyspace, &self.current_extension()),
             len_hint: sessions_bytes + tables.len_to_write(&totals),
             whole_bytes: sessions_bytes + totals.record_bytes(),
-            kept_parts: tables.kept_parts(),
-            reclaim: Reclaim::ByMerges,
+            kept_files: tables.kept_files(),
+            reclaim: Reclaim::ByCompaction,
             tables,
         }
     }

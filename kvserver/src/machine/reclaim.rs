@@ -1,6 +1,6 @@
 //! Decides how the disk space of deleted records is reclaimed.
 //!
-//! Normally, background compactions (*merges*) reclaim the space. But a compaction takes two snapshots: one starts it,
+//! Normally, background compactions reclaim the space. But a compaction takes two snapshots: one starts it,
 //! and a later one adopts its output. After a large deletion there may be too few writes to trigger that later
 //! snapshot. So in that case the next snapshot *rewrites* the whole live state instead.
 //!
@@ -19,7 +19,7 @@ const COPIES_MAX: u64 = 3;
 #[derive(Clone, Debug)]
 pub(super) enum Reclaim {
     /// It starts a compaction if one is due.
-    ByMerges,
+    ByCompaction,
     /// It rewrites the state. If the rewrite is abandoned, it sets this flag.
     ByRewrite(Arc<AtomicBool>),
     /// The snapshot only writes the changes, including the deletions, and starts no compaction. A compaction that
@@ -38,7 +38,7 @@ pub(super) struct Reclaimer {
     /// `Some` while background compactions are reclaiming the space after a rewrite was abandoned. The value is the
     /// size of the snapshot when the compactions started. No new rewrite is planned during that time, because it would
     /// abort the compactions.
-    merging_from_bytes: Option<u64>,
+    compacting_from_bytes: Option<u64>,
     /// For each of the last two snapshots, the amount by which it exceeded the size of its live state.
     waste_bytes: [u64; 2],
 }
@@ -57,10 +57,10 @@ impl Reclaimer {
         let is_bloated = snapshot_bytes > state_bytes.saturating_mul(COPIES_MAX);
         if self.has_yielded.load(Ordering::Acquire) {
             Reclaim::Later
-        } else if (has_halved || is_bloated) && self.merging_from_bytes.is_none() {
+        } else if (has_halved || is_bloated) && self.compacting_from_bytes.is_none() {
             Reclaim::ByRewrite(Arc::clone(&self.has_yielded))
         } else {
-            Reclaim::ByMerges
+            Reclaim::ByCompaction
         }
     }
 
@@ -78,14 +78,14 @@ impl Reclaimer {
         self.saved_bytes = self.frozen_bytes;
         self.waste_bytes = [self.waste_bytes[1], snapshot_bytes.saturating_sub(self.saved_bytes)];
         if self.has_yielded.swap(false, Ordering::AcqRel) {
-            self.merging_from_bytes = Some(snapshot_bytes);
+            self.compacting_from_bytes = Some(snapshot_bytes);
         }
 
-        let are_merges_done = !wastes_space(snapshot_bytes, self.saved_bytes);
-        let do_merges_fail =
-            self.merging_from_bytes.is_some_and(|from| wastes_space(snapshot_bytes, from));
-        if are_merges_done || do_merges_fail {
-            self.merging_from_bytes = None;
+        let are_compactions_done = !wastes_space(snapshot_bytes, self.saved_bytes);
+        let do_compactions_fail =
+            self.compacting_from_bytes.is_some_and(|from| wastes_space(snapshot_bytes, from));
+        if are_compactions_done || do_compactions_fail {
+            self.compacting_from_bytes = None;
         }
     }
 }

@@ -27,7 +27,7 @@ use oarlock_keyspace::encoding::{Input, length};
 use oarlock_keyspace::key::{Record, Value};
 use oarlock_keyspace::tree::section::{self, Section, SectionWriter};
 use oarlock_keyspace::{Keyspace, Level, snapshot};
-use oarlock_raft::{Part, Snapshot, memory};
+use oarlock_raft::{Snapshot, SnapshotFile, memory};
 use oarlock_sessions::encoding;
 use oarlock_sessions::table::{Limits, SessionTable, Sessions};
 
@@ -152,9 +152,9 @@ pub(super) fn decode(content: &Snapshot, limits: Limits) -> Result<State, String
     Ok(state)
 }
 
-/// The sections of each part, oldest first.
+/// The sections of each file, oldest first.
 fn sections_of(content: &Snapshot, limits: Limits) -> Result<Vec<Vec<Section>>, String> {
-    let mut first = Input(&content.parts()[0]);
+    let mut first = Input(&content.files()[0]);
     match Input(first.0).array("the version")? {
         [VERSION_WITHOUT_LEVEL | VERSION] => {
             read_level(&mut first)?;
@@ -174,8 +174,8 @@ fn migrate(content: &Snapshot, limits: Limits) -> Result<Section, String> {
     });
 
     let head = Head::new(&sessions, &Keyspace::with_totals_of(records.clone()), &[]);
-    let part = Part::new(content.meta.last_included, Arc::new(head.to_snapshot(records)));
-    Ok(Section::of_whole(&part))
+    let file = SnapshotFile::new(content.meta.last_included, Arc::new(head.to_snapshot(records)));
+    Ok(Section::of_whole(&file))
 }
 
 /// Builds the state from the sections of a snapshot. The records come from all sections. Everything else, such as the

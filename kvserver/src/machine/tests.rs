@@ -73,14 +73,14 @@ fn snapshot_holds_only_new_writes_when_the_disk_is_nearly_full() {
     let mut machine = KvMachine::default();
     machine.apply_at(1, append(1, 1, &"old".repeat(1000))).unwrap();
     let mut current: Option<Snapshot> = None;
-    for (seq, room, parts) in [(2, Room::Short, 1), (3, Room::Short, 2), (4, Room::Enough, 1)] {
+    for (seq, room, files) in [(2, Room::Short, 1), (3, Room::Short, 2), (4, Room::Enough, 1)] {
         let op = Op::Put { key: Bytes::from(b"new"), value: Bytes::from(&seq.to_string()[..]) };
         machine.apply_at(seq, Request { ops: vec![op], ..append(seq, seq, "") }).unwrap();
         let (state, mut content) = (machine.freeze_state(current.as_ref(), room), Vec::new());
         state.write_to(&mut content).unwrap();
-        assert_eq!(content.len() < 1000, parts > 1, "{} bytes", content.len());
+        assert_eq!(content.len() < 1000, files > 1, "{} bytes", content.len());
         let snapshot = Snapshot::on(state.below(), SnapshotMeta::default(), Arc::new(content));
-        assert_eq!(snapshot.parts().len(), parts);
+        assert_eq!(snapshot.files().len(), files);
         drop(machine.rebase(&snapshot).unwrap());
         current = Some(snapshot);
     }

@@ -40,13 +40,13 @@ pub(super) fn read(
     // The sections are read from the newest to the oldest. Only the newest one's head counts.
     let mut pairs = Pairs::new();
     let mut newest_head = None;
-    for part in content.parts().iter().rev() {
-        let mut end = part.len();
+    for file in content.files().iter().rev() {
+        let mut end = file.len();
         while end > 0 {
-            let layout = Layout::of_last(&part[..end], TRAILER_NUMBERS)?;
-            read_records(&part[layout.records.clone()], &mut pairs)?;
+            let layout = Layout::of_last(&file[..end], TRAILER_NUMBERS)?;
+            read_records(&file[layout.records.clone()], &mut pairs)?;
 
-            let behind_version = &part[layout.begin + size_of_val(&VERSION)..layout.records.start];
+            let behind_version = &file[layout.begin + size_of_val(&VERSION)..layout.records.start];
             newest_head.get_or_insert((behind_version, layout.fourth));
             end = layout.begin;
         }

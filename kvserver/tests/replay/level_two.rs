@@ -52,12 +52,12 @@ fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
 /// Replicas that run different builds compare the digests of their states, so this test also checks those digests
 /// against fixed values.
 #[test]
-fn a_replica_that_restarts_has_the_digests_of_one_that_keeps_parts_of_its_snapshots() {
+fn a_replica_that_restarts_has_the_digests_of_one_that_reuses_snapshot_files() {
     let last_digest = |machine: fn() -> KvMachine, seed| {
         println!("seed {seed}");
         let store = replay_at(Store::new(machine(), Some(Twin::new(machine()))), seed, 3000);
         let mut twin = store.twin.unwrap();
-        assert!(twin.most_parts > 3, "{} parts", twin.most_parts);
+        assert!(twin.most_files > 3, "{} files", twin.most_files);
         digest_of(&mut twin.machine).to_string()
     };
     assert_eq!(last_digest(KvMachine::default, 7), "e97b157de9a8b87c84e060d704909166");

@@ -16,7 +16,7 @@ pub(crate) struct Twin {
     pub(crate) machine: KvMachine,
     frozen: Option<Box<dyn Frozen>>,
     current: Option<Snapshot>,
-    pub(crate) most_parts: usize,
+    pub(crate) most_files: usize,
 }
 
 impl Twin {
@@ -24,8 +24,8 @@ impl Twin {
     const SNAPSHOT_INTERVAL: u64 = 73;
 
     pub(crate) fn new(mut machine: KvMachine) -> Self {
-        machine.set_keep(|parts, _, _| parts.len() % 5);
-        Self { machine, frozen: None, current: None, most_parts: 0 }
+        machine.set_keep(|files, _, _| files.len() % 5);
+        Self { machine, frozen: None, current: None, most_files: 0 }
     }
 
     /// Takes the next step of a snapshot, if one is due after the entry at `index`.
@@ -39,11 +39,11 @@ impl Twin {
             return;
         };
 
-        let mut part = Vec::new();
-        frozen.write_to(&mut part).unwrap();
-        let snapshot = Snapshot::on(frozen.below(), SnapshotMeta::default(), Arc::new(part));
+        let mut file = Vec::new();
+        frozen.write_to(&mut file).unwrap();
+        let snapshot = Snapshot::on(frozen.below(), SnapshotMeta::default(), Arc::new(file));
         self.machine.rebase(&snapshot);
-        self.most_parts = self.most_parts.max(snapshot.parts().len());
+        self.most_files = self.most_files.max(snapshot.files().len());
         self.current = Some(snapshot);
     }
 }

@@ -13,8 +13,8 @@ pub(crate) enum Job {
     Write(FrozenState),
     /// Drop this large value, which would take too long on the applier.
     Drop(Box<dyn Send>),
-    /// Drop all merges, because a leader's snapshot has replaced their parts.
-    DropMerges,
+    /// Drop all compactions, because a leader's snapshot has replaced their files.
+    DropCompactions,
 }
 
 /// A state that the applier froze.

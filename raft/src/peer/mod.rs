@@ -8,7 +8,7 @@
 //! | log writer | `log_writer.rs` | Writes and syncs queued changes, and sends the replies that waited for them. |
 //! | applier | `applier.rs` | Passes committed entries and reads to the state machine. |
 //! | members | `members.rs` | Opens and closes connections as the membership changes. |
-//! | snapshots | `snapshots.rs` | Writes large snapshots and merges their files. Only a `Replicated` has it. |
+//! | snapshots | `snapshots.rs` | Writes large snapshots and compacts their files. Only a `Replicated` has it. |
 //! | verifier | `verifier.rs` | Computes and compares digests. It runs only if the state machine provides views. |
 //!
 //! This module has no thread for incoming requests and replies. The transport's own thread takes the peer's mutex and
@@ -36,13 +36,13 @@
 
 pub(crate) mod applier;
 mod change_log;
+pub(crate) mod compactions;
 mod confirmations;
 pub(crate) mod counters;
 pub(crate) mod election;
 pub(crate) mod jobs;
 pub(crate) mod log_writer;
 pub(crate) mod members;
-pub(crate) mod merges;
 mod pace;
 pub(crate) mod replication;
 mod senders;

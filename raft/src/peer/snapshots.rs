@@ -2,7 +2,7 @@
 //! continues with new commands.
 //!
 //! The thread writes in small pieces, and `pace.rs` spreads them evenly to limit the effect on clients. It also
-//! compacts the files of an incremental snapshot (`merges.rs`), and drops large values on behalf of the applier.
+//! compacts the files of an incremental snapshot (`compactions.rs`), and drops large values on behalf of the applier.
 
 use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,55 +14,61 @@ use oarlock_storage::{SnapshotStage, SnapshotWriter, StagedSnapshot};
 use crate::error::{self, SnapshotError};
 use crate::memory;
 use crate::peer::Shared;
+use crate::peer::compactions::{Compactions, READ_PER_WRITTEN_BYTE};
 use crate::peer::jobs::{FrozenState, Job};
-use crate::peer::merges::{Merges, READ_PER_WRITTEN_BYTE};
 use crate::peer::pace::Pace;
 
-/// The size of each write to the storage, and normally of each step of a merge. The thread may pause after each such
-/// piece, so that it never keeps the CPU or the disk from the clients' writes for long.
+/// The size of each write to the storage, and normally of each step of a compaction. The thread may pause after each
+/// such piece, so that it never keeps the CPU or the disk from the clients' writes for long.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// While no snapshot is being written, the thread advances the merges a piece at a time. After each piece, it pauses
-/// for this many times as long as the piece took.
-const MERGE_PAUSE_PER_WORK: u32 = 3;
+/// While no snapshot is being written, the thread advances the compactions a piece at a time. After each piece, it
+/// pauses for this many times as long as the piece took.
+const COMPACTION_PAUSE_PER_WORK: u32 = 3;
 
 /// The thread's body: runs jobs in order until the peer stops.
 pub(crate) fn snapshots_thread(shared: &Arc<Shared>, stage: &dyn SnapshotStage) {
-    let mut merges = Merges::default();
-    let mut merges_due = Shared::now();
-    while let Ok(job) = shared.take_job(merges.is_running().then_some(merges_due)) {
+    let mut compactions = Compactions::default();
+    let mut compactions_due = Shared::now();
+    while let Ok(job) = shared.take_job(compactions.is_running().then_some(compactions_due)) {
         match job {
-            Some(Job::Write(frozen)) => write(shared, stage, frozen, &mut merges),
+            Some(Job::Write(frozen)) => write(shared, stage, frozen, &mut compactions),
             Some(Job::Drop(unwanted)) => drop(unwanted),
-            Some(Job::DropMerges) => merges = Merges::default(),
+            Some(Job::DropCompactions) => compactions = Compactions::default(),
             None => {
                 let began = Shared::now();
-                merge_a_piece(shared, &mut merges);
+                compact_a_piece(shared, &mut compactions);
                 let now = Shared::now();
-                merges_due = now + now.saturating_duration_since(began) * MERGE_PAUSE_PER_WORK;
+                compactions_due =
+                    now + now.saturating_duration_since(began) * COMPACTION_PAUSE_PER_WORK;
             }
         }
-        if let freed_bytes @ 1.. = merges.take_freed_bytes() {
-            drop(shared.step(|rules, _| rules.on_merged(freed_bytes)));
+        if let freed_bytes @ 1.. = compactions.take_freed_bytes() {
+            drop(shared.step(|rules, _| rules.on_compacted(freed_bytes)));
         }
     }
 }
 
-/// Advances the merges while no snapshot is written.
-fn merge_a_piece(shared: &Shared, merges: &mut Merges) {
+/// Advances the compactions while no snapshot is written.
+fn compact_a_piece(shared: &Shared, compactions: &mut Compactions) {
     if !shared.look(|rules, _| rules.has_room()) {
-        merges.abandon_running();
-    } else if let Err(damage) = merges.advance_each(PIECE_BYTES as u64) {
+        compactions.abandon_running();
+    } else if let Err(damage) = compactions.advance_each(PIECE_BYTES as u64) {
         shared.fail(&damage);
     }
 }
 
-fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState, merges: &mut Merges) {
+fn write(
+    shared: &Shared,
+    stage: &dyn SnapshotStage,
+    frozen: FrozenState,
+    compactions: &mut Compactions,
+) {
     let index = frozen.meta.last_included.index;
     let why = frozen.why;
     let mut pace = Pace::begin(shared, index, why, frozen.state.len_hint());
     let mut has_yielded = false;
-    let written = frozen.write_staged(stage, merges, &mut |written| {
+    let written = frozen.write_staged(stage, compactions, &mut |written| {
         has_yielded = pace.holds_up_writers(shared, written) && frozen.state.try_yield();
         !has_yielded && pace.throttle(shared, written)
     });
@@ -84,7 +90,7 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState, merges
         }
         Ok(None) => shared.snapshot_failed(),
         Err(error) => {
-            merges.abandon_running();
+            compactions.abandon_running();
             report_failed_snapshot(shared, &error);
         }
     }
@@ -102,19 +108,19 @@ pub(crate) fn report_failed_snapshot(shared: &Shared, error: &SnapshotError) {
 
 impl FrozenState {
     /// Writes the state to a staged snapshot, that is, one that is not yet the peer's current snapshot. The running
-    /// `merges` advance in proportion to the bytes that are written.
+    /// `compactions` advance in proportion to the bytes that are written.
     ///
     /// Between pieces, `is_wanted` is called with the number of bytes written so far. If it returns
     /// false, the snapshot is abandoned and the result is `None`.
     pub(crate) fn write_staged(
         &self,
         stage: &dyn SnapshotStage,
-        merges: &mut Merges,
+        compactions: &mut Compactions,
         is_wanted: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<StagedSnapshot>, SnapshotError> {
-        let writer = stage.begin(self.meta.clone(), &merges.begin_snapshot(self, stage))?;
+        let writer = stage.begin(self.meta.clone(), &compactions.begin_snapshot(self, stage))?;
         let buffer = Vec::with_capacity(PIECE_BYTES);
-        let mut out = PacedWriter { writer, buffer, is_wanted, merges, interruption: None };
+        let mut out = PacedWriter { writer, buffer, is_wanted, compactions, interruption: None };
 
         // `write_to` is the embedding program's code and changes no state here. A panic in it is
         // treated like any other error: the log is kept.
@@ -150,21 +156,23 @@ struct PacedWriter<'a> {
     writer: Box<dyn SnapshotWriter>,
     buffer: Vec<u8>,
     is_wanted: &'a mut dyn FnMut(u64) -> bool,
-    merges: &'a mut Merges,
+    compactions: &'a mut Compactions,
     interruption: Option<Interruption>,
 }
 
 impl PacedWriter<'_> {
-    /// Writes the buffer, and advances the merges in proportion to its length.
+    /// Writes the buffer, and advances the compactions in proportion to its length.
     fn write_piece(&mut self) -> Result<(), Interruption> {
         self.pause()?;
         self.writer.write(&self.buffer).map_err(|error| Interruption::Failed(error.into()))?;
         for _ in 0..READ_PER_WRITTEN_BYTE {
-            if !self.merges.is_running() {
+            if !self.compactions.is_running() {
                 break;
             }
             self.pause()?;
-            self.merges.advance_each(self.buffer.len() as u64).map_err(Interruption::Failed)?;
+            self.compactions
+                .advance_each(self.buffer.len() as u64)
+                .map_err(Interruption::Failed)?;
         }
         Ok(())
     }

@@ -173,7 +173,7 @@ impl<M: StateMachine> Replicated<M> {
     ) -> Result<Self, OpenError> {
         let recovered = persister.load();
         let last_snapshot_bytes =
-            recovered.snapshot.as_ref().map_or(0, |s| s.len_of_longest_part() as u64);
+            recovered.snapshot.as_ref().map_or(0, |s| s.len_of_longest_file() as u64);
         let stage = persister.snapshot_stage();
         let spiller = Arc::new(Spiller::new(share, Arc::clone(&stage)));
         machine.set_spill(Arc::clone(&spiller) as _);

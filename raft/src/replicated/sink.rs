@@ -121,7 +121,7 @@ impl<M: StateMachine> MachineSink<M> {
             }
             ApplyWork::Restore(snapshot) => {
                 self.measure(&snapshot);
-                shared.queue_job(Job::DropMerges);
+                shared.queue_job(Job::DropCompactions);
                 self.key_waiters.wake_all();
                 self.served.restore(&snapshot).map_err(|why| stop(shared, &why))?;
                 let index = snapshot.meta.last_included.index;
@@ -153,7 +153,7 @@ impl<M: StateMachine> MachineSink<M> {
 
     /// Records the size of the new current `snapshot`, from which the log's limit is derived.
     fn measure(&mut self, snapshot: &Snapshot) {
-        self.last_snapshot_bytes = snapshot.len_of_longest_part() as u64;
+        self.last_snapshot_bytes = snapshot.len_of_longest_file() as u64;
     }
 
     /// Takes a view of the state for a comparison of the replicas, and passes it to the verifier

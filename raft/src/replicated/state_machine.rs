@@ -6,11 +6,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use oarlock_rpc_core::codec::{self, CodecError, Wire};
-use oarlock_storage::{PartMerge, Payload, Spill};
+use oarlock_storage::{Compaction, Payload, Spill};
 
 use crate::digest::StateView;
 use crate::error::RestoreError;
-use crate::types::{Entry, EntryId, Index, Part, Snapshot};
+use crate::types::{Entry, EntryId, Index, Snapshot, SnapshotFile};
 
 /// The advice in the error for a command that serde can encode but not decode.
 #[doc(hidden)]
@@ -98,7 +98,7 @@ pub trait StateMachine: Send + 'static {
     fn snapshot(&self) -> Vec<u8>;
 
     /// Replaces the whole state with one that [`snapshot`](Self::snapshot) wrote at some peer. For
-    /// an incremental snapshot ([`Frozen::below`]), the bytes are all its parts in order.
+    /// an incremental snapshot ([`Frozen::below`]), the bytes are the contents of all its files, in order.
     ///
     /// On an error, which should say what is wrong with the bytes, the state must stay unchanged.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError>;
@@ -220,8 +220,8 @@ pub trait StateMachine: Send + 'static {
     /// [`published`](Self::published) is called. If `freeze` or `restore_from` is called before that happens, the view
     /// has been discarded.
     ///
-    /// `current` is this peer's newest snapshot, which may consist of several files, its *parts*. If the machine knows
-    /// what the leading parts contain, it may reuse them in the new snapshot ([`Frozen::below`]), so that only the
+    /// `current` is this peer's newest snapshot, which may consist of several files. If the machine knows
+    /// what the leading files contain, it may reuse them in the new snapshot ([`Frozen::below`]), so that only the
     /// changes are written.
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
         let _ = (current, room);
@@ -291,17 +291,17 @@ pub enum Room {
 
 /// The whole state of a [`StateMachine`] at one moment.
 pub trait Frozen: Send + 'static {
-    /// The files (*parts*) that the new snapshot reuses. They must be the leading parts of the current snapshot that
-    /// was passed to [`StateMachine::freeze`]. They stay on disk and are not written again. By default, no part is
+    /// The files that the new snapshot reuses. They must be the leading files of the current snapshot that
+    /// was passed to [`StateMachine::freeze`]. They stay on disk and are not written again. By default, no file is
     /// reused.
     ///
-    /// A peer that is sent this snapshot may receive the same bytes as a single part.
-    fn below(&self) -> &[Part] {
+    /// A peer that is sent this snapshot may receive the same bytes as a single file.
+    fn below(&self) -> &[SnapshotFile] {
         &[]
     }
 
-    /// Writes the part of the snapshot that follows the parts [`below`](Self::below). Without such
-    /// parts, these are the bytes that [`StateMachine::snapshot`] would have returned. Writes may
+    /// Writes the part of the snapshot that follows the files [`below`](Self::below). Without such
+    /// files, these are the bytes that [`StateMachine::snapshot`] would have returned. Writes may
     /// have any size.
     ///
     /// An error from `out` means that the snapshot has been cancelled or cannot be stored, and this method must return
@@ -315,19 +315,19 @@ pub trait Frozen: Send + 'static {
         None
     }
 
-    /// Chooses adjacent snapshot files among `parts` to be compacted into one, if any should be. Returns their
-    /// positions, and the merge that compacts them. The merged file replaces them in a later snapshot.
+    /// Chooses adjacent snapshot files among `files` to be compacted into one, if any should be. Returns their
+    /// positions, and the compaction that combines them. The compacted file replaces them in a later snapshot.
     ///
-    /// `parts` is the list from [`below`](Self::below), in which the result of each finished merge has replaced that
-    /// merge's inputs. `busy` has the positions of the parts that are being merged already. A running merge is
-    /// abandoned if its inputs overlap those of the new merge.
+    /// `files` is the list from [`below`](Self::below), in which the result of each finished compaction has replaced
+    /// that compaction's inputs. `busy` has the positions of the files that are being compacted already. A running
+    /// compaction is abandoned if its inputs overlap those of the new compaction.
     #[doc(hidden)]
-    fn next_merge(
+    fn next_compaction(
         &self,
-        parts: &[Part],
+        files: &[SnapshotFile],
         busy: &[Range<usize>],
-    ) -> Option<(Range<usize>, Box<dyn PartMerge>)> {
-        let _ = (parts, busy);
+    ) -> Option<(Range<usize>, Box<dyn Compaction>)> {
+        let _ = (files, busy);
         None
     }
 

@@ -43,7 +43,7 @@ use super::{Due, Outgoing, Role, Rules, SentChunk, SnapshotReason};
 use crate::message::{InstallSnapshotArgs, InstallSnapshotReply};
 use crate::mistake;
 use crate::mutation::{AfterDurable, WriteStep};
-use crate::types::{Index, Part, PeerId};
+use crate::types::{Index, PeerId, SnapshotFile};
 
 /// The upper limit of a snapshot transfer's `timeout_factor`.
 const TIMEOUT_FACTOR_MAX: u32 = 16;
@@ -249,9 +249,9 @@ impl Rules {
         };
         for follower in progress.values_mut() {
             let ReplicationMode::Snapshot(transfer) = &follower.mode else { continue };
-            let is_pinned = |part: &&Part| !current.parts().iter().any(|it| it.is(part));
-            let pinned = transfer.snapshot.parts().iter().filter(is_pinned);
-            if pinned.map(|part| part.len() as u64).sum::<u64>() > free_bytes / FREE_PER_PINNED_BYTE
+            let is_pinned = |file: &&SnapshotFile| !current.files().iter().any(|it| it.is(file));
+            let pinned = transfer.snapshot.files().iter().filter(is_pinned);
+            if pinned.map(|file| file.len() as u64).sum::<u64>() > free_bytes / FREE_PER_PINNED_BYTE
             {
                 ended.push(transfer.snapshot.clone());
                 follower.probe_from(follower.next_index, now);
@@ -365,8 +365,8 @@ impl Rules {
     }
 
     /// Abandons this peer's own snapshot because it blocks the applier for too long, and requests two more snapshots.
-    /// The first is a quicker one, which begins at once. The second starts the background merges of snapshot files.
-    /// Those merges reclaim the disk space that the abandoned snapshot would have reclaimed.
+    /// The first is a quicker one, which begins at once. The second starts the background compactions of snapshot
+    /// files. Those compactions reclaim the disk space that the abandoned snapshot would have reclaimed.
     pub(crate) fn snapshot_yielded(&mut self) {
         self.snapshots.own.end();
         self.unsaved.not_saved();

@@ -18,9 +18,9 @@ use crate::types::{Entry, Index};
 /// incremental snapshots, so at least one of them was allowed to be incremental.
 const FAILURES_OF_A_FULL_DISK: u32 = 2;
 
-/// A finished merge of snapshot files frees its disk space only with the next snapshot. That snapshot is taken early if
-/// the merge saves at least a quarter of the current snapshot's size, or a quarter of the log size that the disk has
-/// space for.
+/// A finished compaction of snapshot files frees its disk space only with the next snapshot. That snapshot is taken
+/// early if the compaction saves at least a quarter of the current snapshot's size, or a quarter of the log size that
+/// the disk has space for.
 const FREED_SHARE_DIVISOR: u64 = 4;
 
 impl Rules {
@@ -37,8 +37,8 @@ impl Rules {
         self.unsaved.add(cost, state_bytes, now);
     }
 
-    /// Records that a merge will shorten the next snapshot by `freed_bytes`.
-    pub(crate) fn on_merged(&mut self, freed_bytes: u64) {
+    /// Records that a compaction will shorten the next snapshot by `freed_bytes`.
+    pub(crate) fn on_compacted(&mut self, freed_bytes: u64) {
         let Bounds { is_incremental, disk_bytes_max, .. } = self.unsaved.bounds;
         let worth_bytes = self.snapshot_bytes().min(disk_bytes_max / 2) / FREED_SHARE_DIVISOR;
         if is_incremental && freed_bytes >= worth_bytes {

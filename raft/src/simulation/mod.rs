@@ -27,8 +27,8 @@ use crate::error::{OpenError, ReadError, Stopped, SubmitError};
 use crate::message::RequestVoteArgs;
 use crate::mutation::{AfterDurable, WriteWork};
 use crate::options::Options;
+use crate::peer::compactions::Compactions;
 use crate::peer::jobs::FrozenState;
-use crate::peer::merges::Merges;
 use crate::replicated::applied_state::{AppliedState, SubmitDone, Waiting};
 use crate::replicated::state_machine::StateMachine;
 use crate::replicated::submit::start;
@@ -134,7 +134,7 @@ pub struct Peer<M: StateMachine> {
     applied: Index,
     /// The state that the snapshot thread is writing.
     frozen: Option<FrozenState>,
-    merges: Merges,
+    compactions: Compactions,
     writing: Option<WriteWork>,
     /// The vote requests that wait until the peer's own vote is on disk.
     round: Option<AfterDurable<crate::rules::VoteRound>>,
@@ -184,7 +184,7 @@ impl<M: StateMachine> Peer<M> {
             served,
             snapshot_log_bytes: options.snapshot_log_bytes,
             frozen: None,
-            merges: Merges::default(),
+            compactions: Compactions::default(),
             writing: None,
             round: None,
             outbox: Vec::new(),
@@ -259,7 +259,7 @@ impl<M: StateMachine> Peer<M> {
         let rules = &self.rules;
         let index = frozen.meta.last_included.index;
         match frozen
-            .write_staged(&*self.stage, &mut self.merges, &mut |_| rules.wants_snapshot(index))
+            .write_staged(&*self.stage, &mut self.compactions, &mut |_| rules.wants_snapshot(index))
         {
             Ok(Some(staged)) => drop(self.rules.snapshot_written(staged, frozen.why, true)),
             Ok(None) | Err(_) => self.rules.snapshot_failed(now),
@@ -271,7 +271,7 @@ impl<M: StateMachine> Peer<M> {
     /// the result is not reported to the rules.
     pub fn abandon_snapshot(&mut self) {
         if let Some(frozen) = self.frozen.take() {
-            drop(frozen.write_staged(&*self.stage, &mut self.merges, &mut |_| true));
+            drop(frozen.write_staged(&*self.stage, &mut self.compactions, &mut |_| true));
         }
     }
 

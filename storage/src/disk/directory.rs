@@ -145,7 +145,7 @@ pub(crate) fn check_has_no_data(files: &Files) -> Result<(), StorageError> {
         let is_blank = match name.as_str() {
             vote::VOTE => vote::read(files)?.is_none(),
             name if name == segment::name(1) => is_blank_segment(files, name)?,
-            name if segment::number_of(name).is_some() || snapshot::part_id_of(name).is_some() => {
+            name if segment::number_of(name).is_some() || snapshot::file_id_of(name).is_some() => {
                 false
             }
             _ => return Err(files.foreign("", format!("holds {name}, which is not Oarlock's"))),

@@ -72,10 +72,10 @@ use parking_lot::Mutex;
 use crate::format::{Changes, LogState, SnapshotMark, extent_of};
 use crate::fs::{Fs, RealFs};
 use crate::log_shape::LogShape;
-use crate::snapshot::PartId;
+use crate::snapshot::SnapshotFileId;
 use crate::{
-    Batch, EntryId, Identity, Part, Persister, Recovered, Scrubber, Snapshot, SnapshotStage,
-    StagedSnapshot, StorageError, StorageId,
+    Batch, EntryId, Identity, Persister, Recovered, Scrubber, Snapshot, SnapshotFile,
+    SnapshotStage, StagedSnapshot, StorageError, StorageId,
 };
 use directory::DirectoryAnchor;
 use files::Files;
@@ -150,7 +150,7 @@ pub struct DiskPersister {
     pub(crate) wal: Wal,
     vote: VoteFile,
     snapshots: Arc<DiskStage>,
-    pub(crate) snapshot_files: SnapshotFiles,
+    pub(crate) snapshot_files: FilesBySnapshot,
     /// Whether the current snapshot was unreadable, so that recovery fell back on the previous one.
     /// The next snapshot must not keep the corrupt one as its fallback.
     current_is_damaged: bool,
@@ -327,7 +327,7 @@ impl DiskPersister {
     /// new files of `staged`.
     fn is_current_snapshot_oversized(&self, staged: &StagedSnapshot) -> Result<bool, StorageError> {
         let Some(current) = self.state.current else { return Ok(false) };
-        let (below, staged_bytes) = snapshot::reused_parts_and_new_bytes(staged);
+        let (below, staged_bytes) = snapshot::reused_files_and_new_bytes(staged);
         let mut freed_bytes = 0;
         for id in self.snapshot_files.get(&current.last_included).into_iter().flatten().flatten() {
             if !below.contains(id)
@@ -352,7 +352,7 @@ impl DiskPersister {
             self.snapshot_files.values().flatten().flatten().copied().collect();
 
         let is_obsolete = |name: &String| {
-            snapshot::part_id_of(name).is_some_and(|id| !is_kept(&self.snapshot_files, id))
+            snapshot::file_id_of(name).is_some_and(|id| !is_kept(&self.snapshot_files, id))
         };
         names.extend(self.files.list()?.into_iter().filter(is_obsolete));
         if let Some(remover) = &mut self.remover
@@ -376,10 +376,10 @@ impl DiskPersister {
 ///
 /// `None` means that the snapshot's list of files is unreadable. An incremental snapshot can reuse
 /// any older snapshot file, so all older files are kept in that case.
-type SnapshotFiles = BTreeMap<EntryId, Option<Vec<PartId>>>;
+type FilesBySnapshot = BTreeMap<EntryId, Option<Vec<SnapshotFileId>>>;
 
 /// Whether any of these snapshots needs, or may need, this `file`.
-fn is_kept(snapshot_files: &SnapshotFiles, file: PartId) -> bool {
+fn is_kept(snapshot_files: &FilesBySnapshot, file: SnapshotFileId) -> bool {
     snapshot_files.iter().any(|(id, files)| match files {
         Some(files) => files.contains(&file),
         None => file.last_included.index <= id.index,
@@ -442,13 +442,13 @@ impl Persister for DiskPersister {
             || is_whole_log && (!self.has_room() || self.is_current_snapshot_oversized(&staged)?);
         self.reserve_space(batch)?;
         self.latched(|this| {
-            let (reused, _) = snapshot::reused_parts_and_new_bytes(&staged);
+            let (reused, _) = snapshot::reused_files_and_new_bytes(&staged);
             assert!(
                 reused.iter().all(|id| is_kept(&this.snapshot_files, *id)),
                 "the snapshot reuses a removed file: {reused:?}"
             );
             let (snapshot, reference) = snapshot::publish(&this.snapshots, staged, resets_log)?;
-            let files = snapshot.parts().iter().map(Part::id).collect();
+            let files = snapshot.files().iter().map(SnapshotFile::id).collect();
             this.snapshot_files.insert(last_included, Some(files));
             let replaces_damaged = this.current_is_damaged;
             this.write(batch, Some(SnapshotMark { snapshot: reference, replaces_damaged }))?;

@@ -52,14 +52,14 @@ use super::segment::{self, BatchesEnd, Segment, zero};
 use super::spill::Spills;
 use super::vote::{self, VoteFile};
 use super::wal::{Closed, Wal, segment_bytes_for};
-use super::{DiskOptions, DiskPersister, DiskStage, SnapshotFiles, snapshot};
+use super::{DiskOptions, DiskPersister, DiskStage, FilesBySnapshot, snapshot};
 use crate::format::{
     BatchHeader, Changes, HEAD_BYTES, Identity, LogState, SECTOR_BYTES, SegmentHead,
     batch_without_entries, reencode_batch, seal_frame,
 };
 use crate::fs::OpenMode;
 use crate::log_shape::LogShape;
-use crate::{EntryId, Part, Recovered, Snapshot, StorageError, StorageId};
+use crate::{EntryId, Recovered, Snapshot, SnapshotFile, StorageError, StorageId};
 
 /// Opens the directory of `files`, or makes a new one.
 pub(crate) fn open(
@@ -124,10 +124,10 @@ pub(crate) fn open(
 
 /// Lists the files of the current and the previous snapshot in `state`. `opened` is the snapshot
 /// that recovery has already opened, whose headers need not be read again.
-fn snapshot_files(files: &Files, state: &LogState, opened: Option<&Snapshot>) -> SnapshotFiles {
+fn snapshot_files(files: &Files, state: &LogState, opened: Option<&Snapshot>) -> FilesBySnapshot {
     let known = [state.current, state.previous].into_iter().flatten();
     let of = |id: EntryId| match opened.filter(|opened| opened.meta.last_included == id) {
-        Some(opened) => Some(opened.parts().iter().map(Part::id).collect()),
+        Some(opened) => Some(opened.files().iter().map(SnapshotFile::id).collect()),
         // This snapshot is only a fallback, so an unreadable one does not prevent the start.
         None => snapshot::snapshot_files(files, id).unwrap_or_else(|error| {
             log::warn!("{error}; keeping the older snapshots for now");

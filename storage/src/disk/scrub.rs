@@ -22,7 +22,7 @@ use super::reading::scan::Scan;
 use super::reading::segment_reader::SegmentReader;
 use super::reading::window::Window;
 use super::{directory, segment, snapshot};
-use crate::snapshot::PartId;
+use crate::snapshot::SnapshotFileId;
 use crate::{Identity, Scrubber, StorageError};
 
 /// The files that a restart depends on: those that recovery reads, and those that it would read if
@@ -34,7 +34,7 @@ pub(crate) struct NeededFiles {
     /// Where the durable batches of the active segment end.
     pub(crate) active_end: u64,
     /// The files of the snapshots.
-    pub(crate) snapshots: BTreeSet<PartId>,
+    pub(crate) snapshots: BTreeSet<SnapshotFileId>,
 }
 
 /// A file that a scrub verifies. `VOTE` is not included, because recovery rewrites it from the log.
@@ -42,7 +42,7 @@ pub(crate) struct NeededFiles {
 enum Needed {
     Identity,
     Segment(u64),
-    Snapshot(PartId),
+    Snapshot(SnapshotFileId),
 }
 
 impl NeededFiles {

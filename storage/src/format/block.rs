@@ -22,7 +22,7 @@ pub(crate) enum FormatVersion {
     V3 = 3,
     /// A segment header that specifies a block size.
     V4 = 4,
-    /// The header of a compacted snapshot file, or of a snapshot that lists its parts.
+    /// The header of a compacted snapshot file, or of a snapshot that lists its files.
     V5 = 5,
 }
 const MINOR: u16 = 0;

@@ -32,7 +32,7 @@ pub(crate) use sector_sums::tests::encode as encode_sums;
 pub(crate) use sector_sums::{SectorSums, sums_bytes};
 pub(crate) use segment::SegmentHead;
 pub(crate) use snapshot::{
-    EarlierParts, FOOTER_BYTES, LISTED_PARTS_MAX, PartRef, SnapshotFooter, SnapshotHead,
+    EarlierFiles, FOOTER_BYTES, LISTED_FILES_MAX, SnapshotFileRef, SnapshotFooter, SnapshotHead,
 };
 pub(crate) use state::{Generation, LogState, SnapshotRef};
 

@@ -14,7 +14,7 @@ use super::block::{
 use super::state::{REF_BYTES, SnapshotRef};
 use super::{CHUNK_BYTES, HEAD_BYTES};
 use crate::EntryId;
-use crate::snapshot::PartId;
+use crate::snapshot::SnapshotFileId;
 
 const HEAD_MAGIC: [u8; 8] = *b"OARLKSNP";
 const FOOTER_MAGIC: [u8; 8] = *b"OARLKSNE";
@@ -23,45 +23,45 @@ const FOOTER_MAGIC: [u8; 8] = *b"OARLKSNE";
 pub(crate) const FOOTER_BYTES: usize = 64;
 
 /// The most files that a header can list.
-pub(crate) const LISTED_PARTS_MAX: usize = (HEAD_BYTES - LIST_AT) / REF_BYTES;
+pub(crate) const LISTED_FILES_MAX: usize = (HEAD_BYTES - LIST_AT) / REF_BYTES;
 
 /// The offset in the header of the *links*, the references to earlier files. In format 3, a single
 /// reference is stored here. In format 5, that reference is left empty, and is followed by the
-/// file's compaction counter (`PartId::merges`) and a list of references.
+/// file's compaction count (`SnapshotFileId::compaction_count`) and a list of references.
 const LINKS_AT: usize = FIELDS_AT + 24;
-const MERGES_AT: usize = LINKS_AT + REF_BYTES;
-const COUNT_AT: usize = MERGES_AT + 4;
-const LIST_AT: usize = COUNT_AT + 4;
+const COMPACTION_COUNT_AT: usize = LINKS_AT + REF_BYTES;
+const LIST_LEN_AT: usize = COMPACTION_COUNT_AT + 4;
+const LIST_AT: usize = LIST_LEN_AT + 4;
 
-/// A reference to the file of one part, which identifies that file exactly.
+/// A reference to a snapshot file, which identifies that file exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PartRef {
-    pub(crate) id: PartId,
+pub(crate) struct SnapshotFileRef {
+    pub(crate) id: SnapshotFileId,
     pub(crate) content_bytes: u64,
     /// The CRC of the file's footer, which depends on all of the file's content.
     pub(crate) footer_crc: u32,
 }
 
-impl PartRef {
+impl SnapshotFileRef {
     fn encode(&self, block: &mut [u8], at: usize) {
         put_u64(block, at, self.id.last_included.index);
         put_u64(block, at + 8, self.id.last_included.term);
         put_u64(block, at + 16, self.content_bytes);
         put_u32(block, at + 24, self.footer_crc);
-        put_u32(block, at + 28, self.id.merges);
+        put_u32(block, at + 28, self.id.compaction_count);
     }
 
     fn decode(block: &[u8], at: usize) -> Self {
         let last_included = EntryId::new(get_u64(block, at), get_u64(block, at + 8));
         Self {
-            id: PartId { last_included, merges: get_u32(block, at + 28) },
+            id: SnapshotFileId { last_included, compaction_count: get_u32(block, at + 28) },
             content_bytes: get_u64(block, at + 16),
             footer_crc: get_u32(block, at + 24),
         }
     }
 }
 
-impl From<&SnapshotRef> for PartRef {
+impl From<&SnapshotRef> for SnapshotFileRef {
     fn from(snapshot: &SnapshotRef) -> Self {
         let SnapshotRef { last_included, content_bytes, footer_crc, .. } = *snapshot;
         Self { id: last_included.into(), content_bytes, footer_crc }
@@ -75,17 +75,17 @@ impl From<&SnapshotRef> for PartRef {
 /// without that feature reject the file. They would otherwise ignore the references, and mistake
 /// one file for the whole snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum EarlierParts {
+pub(crate) enum EarlierFiles {
     Nothing,
     /// The preceding file. Its header may in turn refer to earlier files.
-    Chain(PartRef),
+    Chain(SnapshotFileRef),
     /// All earlier files, oldest first. The references in their own headers are ignored.
-    List(Vec<PartRef>),
+    List(Vec<SnapshotFileRef>),
 }
 
-impl EarlierParts {
+impl EarlierFiles {
     /// The files that the header itself names, oldest first.
-    pub(crate) fn references(&self) -> &[PartRef] {
+    pub(crate) fn references(&self) -> &[SnapshotFileRef] {
         match self {
             Self::Nothing => &[],
             Self::Chain(reference) => std::slice::from_ref(reference),
@@ -99,8 +99,8 @@ impl EarlierParts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotHead {
     pub(crate) cluster_id: u64,
-    pub(crate) id: PartId,
-    pub(crate) below: EarlierParts,
+    pub(crate) id: SnapshotFileId,
+    pub(crate) below: EarlierFiles,
 }
 
 impl SnapshotHead {
@@ -117,16 +117,16 @@ impl SnapshotHead {
     /// Writes the references to earlier files into the header `block`. Returns the format version
     /// that this encoding requires, and the offset at which the references end.
     fn encode_links(&self, block: &mut [u8]) -> (FormatVersion, usize) {
-        match (&self.below, self.id.merges) {
-            (EarlierParts::Nothing, 0) => (FormatVersion::V1, LINKS_AT),
-            (EarlierParts::Chain(reference), _) => {
+        match (&self.below, self.id.compaction_count) {
+            (EarlierFiles::Nothing, 0) => (FormatVersion::V1, LINKS_AT),
+            (EarlierFiles::Chain(reference), _) => {
                 reference.encode(block, LINKS_AT);
-                (FormatVersion::V3, MERGES_AT)
+                (FormatVersion::V3, COMPACTION_COUNT_AT)
             }
-            (below, merges) => {
+            (below, compaction_count) => {
                 let list = below.references();
-                put_u32(block, MERGES_AT, merges);
-                put_u32(block, COUNT_AT, list.len() as u32);
+                put_u32(block, COMPACTION_COUNT_AT, compaction_count);
+                put_u32(block, LIST_LEN_AT, list.len() as u32);
                 for (nth, reference) in list.iter().enumerate() {
                     reference.encode(block, LIST_AT + nth * REF_BYTES);
                 }
@@ -151,26 +151,27 @@ impl SnapshotHead {
         assert_eq!(block.len(), HEAD_BYTES, "the caller reads a whole head");
         block::check(block, HEAD_MAGIC)?;
 
-        let chained = PartRef::decode(block, LINKS_AT);
-        let listed = |nth| PartRef::decode(block, LIST_AT + nth * REF_BYTES);
-        let below = match get_u32(block, COUNT_AT) as usize {
+        let chained = SnapshotFileRef::decode(block, LINKS_AT);
+        let listed = |nth| SnapshotFileRef::decode(block, LIST_AT + nth * REF_BYTES);
+        let below = match get_u32(block, LIST_LEN_AT) as usize {
             // Entries start at index 1, so an index of 0 means that there is no reference.
-            0 if chained.id.last_included.index == 0 => EarlierParts::Nothing,
-            0 => EarlierParts::Chain(chained),
-            count @ 1..=LISTED_PARTS_MAX => EarlierParts::List((0..count).map(listed).collect()),
+            0 if chained.id.last_included.index == 0 => EarlierFiles::Nothing,
+            0 => EarlierFiles::Chain(chained),
+            count @ 1..=LISTED_FILES_MAX => EarlierFiles::List((0..count).map(listed).collect()),
             _ => return Err(BlockError::Damaged),
         };
 
         let field = |i: usize| get_u64(block, FIELDS_AT + 8 * i);
         let last_included = EntryId::new(field(1), field(2));
-        let id = PartId { last_included, merges: get_u32(block, MERGES_AT) };
+        let id =
+            SnapshotFileId { last_included, compaction_count: get_u32(block, COMPACTION_COUNT_AT) };
         Ok(Self { cluster_id: field(0), id, below })
     }
 
     /// Whether this is a plausible header for the file `id`. The header must contain that id. The
     /// files that it refers to, followed by this file, must end at strictly increasing log indexes.
     /// That also rules out a cycle of references.
-    pub(crate) fn fits(&self, id: PartId) -> bool {
+    pub(crate) fn fits(&self, id: SnapshotFileId) -> bool {
         let ids = self.below.references().iter().map(|below| below.id).chain([id]);
         self.id == id && ids.is_sorted_by(|a, b| a.last_included.index < b.last_included.index)
     }
@@ -235,18 +236,19 @@ mod tests {
 
     #[test]
     fn header_and_footer_round_trip() {
-        let id = PartId::from(EntryId::new(3, 4));
+        let id = SnapshotFileId::from(EntryId::new(3, 4));
         let head = |id, below| SnapshotHead { cluster_id: 1, id, below };
-        let below = PartRef { id: EntryId::new(2, 4).into(), content_bytes: 5, footer_crc: 6 };
-        let merged = PartRef { id: below.id.after_merge(), ..below };
+        let below =
+            SnapshotFileRef { id: EntryId::new(2, 4).into(), content_bytes: 5, footer_crc: 6 };
+        let compacted = SnapshotFileRef { id: below.id.after_compaction(), ..below };
         let heads = [
-            head(id, EarlierParts::Nothing),
-            head(id.after_merge(), EarlierParts::Nothing),
-            head(id, EarlierParts::Chain(below)),
-            head(id, EarlierParts::Chain(PartRef { footer_crc: 7, ..below })),
-            head(id, EarlierParts::List(vec![below])),
-            head(id, EarlierParts::List(vec![merged])),
-            head(id, EarlierParts::List(vec![merged; LISTED_PARTS_MAX])),
+            head(id, EarlierFiles::Nothing),
+            head(id.after_compaction(), EarlierFiles::Nothing),
+            head(id, EarlierFiles::Chain(below)),
+            head(id, EarlierFiles::Chain(SnapshotFileRef { footer_crc: 7, ..below })),
+            head(id, EarlierFiles::List(vec![below])),
+            head(id, EarlierFiles::List(vec![compacted])),
+            head(id, EarlierFiles::List(vec![compacted; LISTED_FILES_MAX])),
         ];
         let mut crcs = std::collections::BTreeSet::new();
         for head in heads {

@@ -77,8 +77,8 @@ impl Copy {
     /// Writes and completes a copy of `snapshot`.
     pub fn write_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StorageError> {
         let mut writer = self.snapshot(snapshot.meta.clone())?;
-        for part in snapshot.parts() {
-            writer.write(part)?;
+        for file in snapshot.files() {
+            writer.write(file)?;
         }
         self.keep(writer)
     }

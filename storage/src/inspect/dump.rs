@@ -151,7 +151,7 @@ pub fn dump_with_data(
     }
 
     for name in files.list()? {
-        if let Some(last_included) = snapshot::part_id_of(&name).map(|id| id.last_included) {
+        if let Some(last_included) = snapshot::file_id_of(&name).map(|id| id.last_included) {
             let defects = defects_of_snapshot(files, &name, Some(identity.cluster_id))?;
             visit(&Record::Snapshot { last_included, defects: defects.len() });
         }

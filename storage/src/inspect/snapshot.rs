@@ -81,7 +81,7 @@ fn check_file(files: &Files, name: &str) -> Result<SnapshotReport, StorageError>
             report.below = head.below.references().last().map(|below| below.id.last_included);
             report.cluster_id = Some(head.cluster_id);
             report.last_included = Some(head.id.last_included);
-            if snapshot::part_id_of(name).is_some_and(|named| named != head.id) {
+            if snapshot::file_id_of(name).is_some_and(|named| named != head.id) {
                 report.add(&path, 0, "it is another snapshot than its name says");
             }
         }

@@ -196,7 +196,7 @@ impl Report {
         identity: Identity,
     ) -> Result<(), StorageError> {
         for name in reading.files.list()? {
-            if snapshot::part_id_of(&name).is_some() {
+            if snapshot::file_id_of(&name).is_some() {
                 for defect in defects_of_snapshot(&reading.files, &name, Some(identity.cluster_id))?
                 {
                     self.add(defect);

@@ -133,14 +133,14 @@ fn a_snapshot_replaces_the_entries_it_covers(medium: &mut dyn Medium) {
     assert_eq!(&*found_snapshot.bytes(), b"state at 2", "a replaced snapshot stays readable");
 }
 
-fn a_snapshot_can_reuse_a_prefix_of_the_current_snapshots_parts(medium: &mut dyn Medium) {
+fn a_snapshot_can_reuse_a_prefix_of_the_current_snapshots_files(medium: &mut dyn Medium) {
     let mut persister = medium.open();
     persister.persist(&append(&[(1, 1), (2, 1), (3, 1), (4, 1), (5, 1)])).unwrap();
     let mut current: Option<Snapshot> = None;
     for (index, kept, meant) in
         [(1, 0, "a"), (2, 1, "ab"), (3, 2, "abc"), (4, 1, "ad"), (5, 0, "e")]
     {
-        let below = current.as_ref().map_or(&[][..], |current| &current.parts()[..kept]);
+        let below = current.as_ref().map_or(&[][..], |current| &current.files()[..kept]);
         let meta =
             SnapshotMeta { last_included: EntryId::new(index, 1), ..SnapshotMeta::default() };
         let mut writer = persister.snapshot_stage().begin(meta, below).unwrap();
@@ -151,7 +151,7 @@ fn a_snapshot_can_reuse_a_prefix_of_the_current_snapshots_parts(medium: &mut dyn
         let found = found.snapshot.unwrap();
         for snapshot in [&saved, &found] {
             assert_eq!(*snapshot.bytes(), *meant.as_bytes());
-            assert_eq!(snapshot.parts().len(), kept + 1, "{meant}");
+            assert_eq!(snapshot.files().len(), kept + 1, "{meant}");
         }
         (current, persister) = (Some(found), next);
     }
@@ -255,7 +255,7 @@ contract! {
     truncates_before_it_appends
     an_empty_batch_changes_nothing
     a_snapshot_replaces_the_entries_it_covers
-    a_snapshot_can_reuse_a_prefix_of_the_current_snapshots_parts
+    a_snapshot_can_reuse_a_prefix_of_the_current_snapshots_files
     a_conflicting_snapshot_discards_the_log
     the_batch_is_applied_before_the_snapshot
     a_staged_snapshot_that_is_not_saved_leaves_no_trace

@@ -81,7 +81,7 @@ fn after_the_first_error_nothing_is_tried_again() {
 /// the disk, and a restart must find every acknowledged entry.
 fn check_dead(fs: &SimFs, persister: &mut DiskPersister, step: &Step, acked: &Model) {
     // A snapshot is staged in a file that nothing depends on yet, so an error there is not fatal.
-    let is_alive = matches!(step, Step::Snapshot(..) | Step::Merge(..))
+    let is_alive = matches!(step, Step::Snapshot(..) | Step::Compaction(..))
         && persister.persist(&Batch::default()).is_ok();
     if !is_alive {
         let before = fs.operations();

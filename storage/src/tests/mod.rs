@@ -1,6 +1,7 @@
 //! Tests that span several modules, most of them on the simulated disk. The tests of a single
 //! module are at the end of its file.
 
+mod compactions;
 mod crash;
 mod damage;
 mod directory;
@@ -11,9 +12,7 @@ mod hostile;
 mod inspect;
 #[cfg(feature = "interleavings")]
 mod interleavings;
-mod merges;
 mod model;
-mod parts;
 mod reading;
 mod removal;
 mod repair;
@@ -21,6 +20,7 @@ mod repair_crash;
 mod restart;
 mod scrub;
 mod segment_pool;
+mod snapshot_files;
 mod spill;
 mod standby;
 mod torn_blocks;

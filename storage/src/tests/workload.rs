@@ -6,21 +6,22 @@ use std::sync::Arc;
 use super::{open_with, options};
 use crate::disk::{DiskOptions, DiskPersister};
 use crate::fs::simulation::SimFs;
-use crate::snapshot::PartId;
+use crate::snapshot::SnapshotFileId;
 use crate::{
-    Batch, Entry, EntryId, HardState, Part, Persister, Recovered, SnapshotMeta, StorageError,
+    Batch, Entry, EntryId, HardState, Persister, Recovered, SnapshotFile, SnapshotMeta,
+    StorageError,
 };
 
 /// One call of the persister, or a restart of the process.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Persist(Batch),
-    /// The last field is the number of parts of the current snapshot that the new one builds on.
+    /// The last field is the number of files of the current snapshot that the new one builds on.
     Snapshot(Batch, EntryId, Vec<u8>, usize),
-    /// Compacts the given range of the current snapshot's parts into one. Then takes a snapshot
-    /// that reuses the result and the other parts. The bytes are the content of both the compacted
+    /// Compacts the given range of the current snapshot's files into one. Then takes a snapshot
+    /// that reuses the result and the other files. The bytes are the content of both the compacted
     /// file and the new snapshot's own file.
-    Merge(Range<usize>, EntryId, Vec<u8>),
+    Compaction(Range<usize>, EntryId, Vec<u8>),
     Restart,
 }
 
@@ -28,7 +29,7 @@ pub(super) enum Step {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Model {
     pub(super) hard_state: HardState,
-    /// The snapshot's metadata, and the content of each of its parts.
+    /// The snapshot's metadata, and the content of each of its files.
     pub(super) snapshot: Option<(SnapshotMeta, Vec<Vec<u8>>)>,
     pub(super) entries: Vec<Entry>,
 }
@@ -47,7 +48,7 @@ impl Model {
         Self {
             hard_state: found.hard_state,
             snapshot: snapshot.map(|found| {
-                (found.meta.clone(), found.parts().iter().map(|part| part.to_vec()).collect())
+                (found.meta.clone(), found.files().iter().map(|file| file.to_vec()).collect())
             }),
             entries: found.entries.clone(),
         }
@@ -56,10 +57,10 @@ impl Model {
     /// The state after `step`, as the contract of `Persister` defines it.
     pub(super) fn after(&self, step: &Step) -> Self {
         let mut next = self.clone();
-        if let Step::Merge(merged, id, content) = step {
-            let (_, parts) = next.snapshot.as_mut().expect("there are parts to merge");
-            parts.splice(merged.clone(), [content.clone()]);
-            let snapshot = Step::Snapshot(Batch::default(), *id, content.clone(), parts.len());
+        if let Step::Compaction(inputs, id, content) = step {
+            let (_, files) = next.snapshot.as_mut().expect("there are files to compact");
+            files.splice(inputs.clone(), [content.clone()]);
+            let snapshot = Step::Snapshot(Batch::default(), *id, content.clone(), files.len());
             return next.after(&snapshot);
         }
 
@@ -76,10 +77,10 @@ impl Model {
         if let Step::Snapshot(_, id, content, below) = step {
             let keeps = next.entries.iter().any(|entry| entry.id == *id);
             next.entries.retain(|entry| keeps && entry.id.index > id.index);
-            let mut parts = next.snapshot.take().map_or(Vec::new(), |(_, parts)| parts);
-            parts.truncate(*below);
-            parts.push(content.clone());
-            next.snapshot = Some((meta(*id), parts));
+            let mut files = next.snapshot.take().map_or(Vec::new(), |(_, files)| files);
+            files.truncate(*below);
+            files.push(content.clone());
+            next.snapshot = Some((meta(*id), files));
         }
         next
     }
@@ -104,13 +105,13 @@ pub(super) fn step(model: &Model, (kind, a, b): Seed) -> Step {
         11 => Step::Restart,
         12 | 13 if !model.entries.is_empty() => {
             let id = model.entries[a as usize % model.entries.len()].id;
-            let parts = model.snapshot.as_ref().map_or(0, |(_, parts)| parts.len());
-            if parts > 0 && a.is_multiple_of(2) {
-                let first = b as usize % parts;
-                let last = first + a as usize / 2 % (parts - first);
-                return Step::Merge(first..last + 1, id, content(a, b));
+            let files = model.snapshot.as_ref().map_or(0, |(_, files)| files.len());
+            if files > 0 && a.is_multiple_of(2) {
+                let first = b as usize % files;
+                let last = first + a as usize / 2 % (files - first);
+                return Step::Compaction(first..last + 1, id, content(a, b));
             }
-            Step::Snapshot(batch, id, content(a, b), b as usize % (parts.min(4) + 1))
+            Step::Snapshot(batch, id, content(a, b), b as usize % (files.min(4) + 1))
         }
         14 => {
             // A snapshot that conflicts with the log, as one from a leader may.
@@ -206,27 +207,27 @@ pub(super) fn perform(persister: &mut DiskPersister, step: &Step) -> Result<(), 
     match step {
         Step::Persist(batch) => persister.persist(batch),
         Step::Snapshot(batch, last_included, content, below) => {
-            let parts = current_parts(persister);
-            save(persister, batch, *last_included, content, &parts[..*below])
+            let files = current_files(persister);
+            save(persister, batch, *last_included, content, &files[..*below])
         }
-        Step::Merge(merged, last_included, content) => {
-            let mut parts = current_parts(persister);
+        Step::Compaction(inputs, last_included, content) => {
+            let mut files = current_files(persister);
             let stage = persister.snapshot_stage();
-            let mut writer = stage.begin_merged(&parts[merged.end - 1])?.unwrap();
+            let mut writer = stage.begin_compaction(&files[inputs.end - 1])?.unwrap();
             writer.write_all(content).map_err(|error| error.downcast::<StorageError>().unwrap())?;
-            parts.splice(merged.clone(), [writer.finish_part()?]);
-            save(persister, &Batch::default(), *last_included, content, &parts)
+            files.splice(inputs.clone(), [writer.finish()?]);
+            save(persister, &Batch::default(), *last_included, content, &files)
         }
         Step::Restart => unreachable!("the caller opens anew"),
     }
 }
 
-/// The parts of the current snapshot. Only their ids matter here, not their content.
-fn current_parts(persister: &DiskPersister) -> Vec<Part> {
-    let part = |id: PartId| Part::with_id(id, Arc::new(Vec::new()));
+/// The files of the current snapshot. Only their ids matter here, not their content.
+fn current_files(persister: &DiskPersister) -> Vec<SnapshotFile> {
+    let file = |id: SnapshotFileId| SnapshotFile::with_id(id, Arc::new(Vec::new()));
     let current = persister.state.current.map(|current| current.last_included);
     let files = current.and_then(|current| persister.snapshot_files[&current].clone());
-    files.into_iter().flatten().map(part).collect()
+    files.into_iter().flatten().map(file).collect()
 }
 
 fn save(
@@ -234,7 +235,7 @@ fn save(
     batch: &Batch,
     last_included: EntryId,
     content: &[u8],
-    below: &[Part],
+    below: &[SnapshotFile],
 ) -> Result<(), StorageError> {
     let mut writer = persister.snapshot_stage().begin(meta(last_included), below)?;
     writer.write(content)?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use oarlock_raft::{
-    Digest, EntryId, Frozen, Index, Part, Room, Snapshot, SnapshotMeta, StateMachine,
+    Digest, EntryId, Frozen, Index, Room, Snapshot, SnapshotFile, SnapshotMeta, StateMachine,
 };
 use oarlock_rpc::codec::{self, CodecError, Wire};
 use oarlock_storage::{Payload, Spill};
@@ -304,7 +304,7 @@ impl Spill for AmpleMemory {
 struct GuardedFrozen(Box<dyn Frozen>, Clock);
 
 impl Frozen for GuardedFrozen {
-    fn below(&self) -> &[Part] {
+    fn below(&self) -> &[SnapshotFile] {
         self.0.below()
     }
 

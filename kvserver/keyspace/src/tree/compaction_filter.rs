@@ -1,6 +1,6 @@
 //! Decides which records of a snapshot's sections are still needed.
 //!
-//! This lets compaction rewrite a single file (part) in the middle of a snapshot without its obsolete records. Space is
+//! This lets compaction rewrite a single file in the middle of a snapshot without its obsolete records. Space is
 //! thus reclaimed one file at a time, and the disk needs no space for a second copy of the state.
 
 use std::io;
@@ -11,17 +11,17 @@ use crate::tree::section::Section;
 /// The number of records that are sampled to estimate how much of a section is still needed.
 const SAMPLES: u64 = 64;
 
-/// Decides which records a merge keeps, from the sections before and after those that it merges.
+/// Decides which records a compaction keeps, from the sections before and after its inputs.
 #[derive(Default)]
 pub(super) struct CompactionFilter {
-    /// At least all sections that are older than the merged ones. A tombstone is kept only if one of them has its key.
+    /// At least all sections that are older than the inputs. A tombstone is kept only if one of them has its key.
     /// `None` if the older sections are unknown, in which case every tombstone is kept.
     pub(super) older: Option<Vec<Section>>,
     pub(super) newer: Vec<Section>,
 }
 
 impl CompactionFilter {
-    /// Whether no section precedes the merged ones, so that tombstones have nothing to hide.
+    /// Whether no section precedes the inputs, so that tombstones have nothing to hide.
     pub(super) fn is_bottom(&self) -> bool {
         self.older.as_ref().is_some_and(Vec::is_empty)
     }
@@ -46,7 +46,7 @@ pub(super) fn needed_bytes(sections: &[Section], nth: usize) -> u64 {
     bytes * records.filter(|record| is_needed(*record, Some(older), newer)).count() as u64 / SAMPLES
 }
 
-/// Whether a merge must keep `record`. It may drop the record if a `newer` section replaces it. It may also drop a
+/// Whether a compaction must keep `record`. It may drop the record if a `newer` section replaces it. It may also drop a
 /// tombstone if no `older` section has its key.
 fn is_needed(record: Record<'_>, older: Option<&[Section]>, newer: &[Section]) -> bool {
     let has_key = |section: &Section| section.get(record.key).is_some();

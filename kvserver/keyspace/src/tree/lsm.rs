@@ -4,7 +4,7 @@
 //!
 //! 1. The applier [freezes](LsmTree::freeze) the memtable, which copies nothing, and begins a new one.
 //! 2. The snapshot thread writes the frozen memtable, together with the sections of the last snapshot that the
-//!    compaction policy rewrites. The output of each finished merge replaces its input parts.
+//!    compaction policy rewrites. The output of each finished compaction replaces its input files.
 //! 3. Once the new snapshot is published, the applier [rebases](LsmTree::rebase_on) the tree on it, and drops the
 //!    tables that it replaces.
 //!
@@ -148,9 +148,9 @@ enum Replaced {
 
 /// Reading and writing.
 impl LsmTree {
-    /// A tree of the sections of a snapshot: for each part its sections, oldest first.
-    pub(crate) fn new(parts: Vec<Vec<Section>>, totals: Totals) -> Self {
-        let older = OlderTables { parts, ..OlderTables::default() };
+    /// A tree of the sections of a snapshot: for each file its sections, oldest first.
+    pub(crate) fn new(files: Vec<Vec<Section>>, totals: Totals) -> Self {
+        let older = OlderTables { files, ..OlderTables::default() };
         Self { older, totals, ..Self::default() }
     }
 
@@ -414,15 +414,16 @@ impl LsmTree {
     /// snapshot still matches its checksums.
     pub fn is_small(&self, bytes_max: u64) -> bool {
         let state_bytes = self.totals().sum(0..SPACES as u8).bytes;
-        let snapshot_bytes: usize = self.older.part_files().map(|part| part.len()).sum();
+        let snapshot_bytes: usize = self.older.snapshot_files().map(|file| file.len()).sum();
         state_bytes <= bytes_max
             && snapshot_bytes as u64 <= bytes_max
             && self.garbage.is_empty()
             && self.older.frozen.is_empty()
-            && self.older.part_files().all(|part| part.check(0..part.len()).is_ok())
+            && self.older.snapshot_files().all(|file| file.check(0..file.len()).is_ok())
     }
 
-    /// Reports the available disk space. The next [`freeze`](Self::freeze) plans its parts and merges to fit into it.
+    /// Reports the available disk space. The next [`freeze`](Self::freeze) plans its files and compactions to fit into
+    /// it.
     #[doc(hidden)]
     pub fn set_disk_room(&mut self, room: DiskRoom) {
         self.disk_room = Some(room);
@@ -430,7 +431,7 @@ impl LsmTree {
 
     /// Freezes the memtable, and returns the tables from which the next snapshot is written.
     ///
-    /// `policy` decides how many files (parts) of `current`, the last snapshot, the next snapshot keeps. `head_bytes`
+    /// `policy` decides how many files of `current`, the last snapshot, the next snapshot keeps. `head_bytes`
     /// is the size of the header of the section that the next snapshot adds.
     pub fn freeze(
         &mut self,
@@ -452,16 +453,16 @@ impl LsmTree {
         self.tables_being_saved = self.older.frozen.len();
 
         let whole_bytes = head_bytes + self.totals.record_bytes();
-        let has_blocks = self.older.parts.iter().flatten().any(Section::has_blocks);
+        let has_blocks = self.older.files.iter().flatten().any(Section::has_blocks);
         let sections_max = if has_blocks { SECTIONS_MAX } else { LEVEL_TWO_SECTIONS_MAX };
         self.older.disk_room = self.disk_room;
-        self.older.choose_kept_parts(current, head_bytes, whole_bytes, policy, sections_max);
+        self.older.choose_kept_files(current, head_bytes, whole_bytes, policy, sections_max);
         self.older.clone()
     }
 
     /// Whether the oldest section of the last snapshot has blocks.
     pub fn begins_with_blocks(&self) -> bool {
-        self.older.parts.first().is_some_and(|sections| sections[0].has_blocks())
+        self.older.files.first().is_some_and(|sections| sections[0].has_blocks())
     }
 
     /// Switches the tree to reading from `snapshot`, which must have been written from the most recently frozen tables.
@@ -469,13 +470,13 @@ impl LsmTree {
     /// Returns the memory that is no longer needed. Freeing it may take long, so the caller leaves that
     /// to another thread.
     pub fn rebase_on(&mut self, snapshot: &Snapshot) -> Box<dyn Send> {
-        self.set_parts(self.older.sections_in(snapshot.parts()))
+        self.set_files(self.older.sections_in(snapshot.files()))
     }
 
-    fn set_parts(&mut self, parts: Vec<Vec<Section>>) -> Box<dyn Send> {
+    fn set_files(&mut self, files: Vec<Vec<Section>>) -> Box<dyn Send> {
         let frozen = self.older.frozen.split_off(take(&mut self.tables_being_saved));
         let replaced =
-            replace(&mut self.older, OlderTables { frozen, parts, ..OlderTables::default() });
+            replace(&mut self.older, OlderTables { frozen, files, ..OlderTables::default() });
         self.memory.frozen_bytes = 0;
         self.memory.garbage_bytes = 0;
         Box::new((replaced, take(&mut self.garbage)))

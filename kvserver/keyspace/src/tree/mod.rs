@@ -1,13 +1,13 @@
 //! The log-structured merge (LSM) tree that stores the records.
 //!
 //! Recent writes are in memtables. Older records are in sorted *sections*, which are read in place from the
-//! memory-mapped files of the latest Raft snapshot. Each such file is called a *part*, and usually holds one section.
-//! It corresponds to the sorted string table (SST) of other LSM stores. A section consists of blocks, each with an
-//! index and a Bloom filter.
+//! memory-mapped files of the latest Raft snapshot. Each snapshot file usually holds one section. Such a file
+//! corresponds to the sorted string table (SST) of other LSM stores. A section consists of blocks, each with an index
+//! and a Bloom filter.
 //!
 //! To start a snapshot, the applier only freezes the memtable, which takes the same short time whatever the size of the
-//! store. The snapshot thread then writes the frozen memtable as a new part, while the applier continues with a new
-//! memtable. For a large state, the snapshot writes nothing else, and keeps the older parts as they are.
+//! store. The snapshot thread then writes the frozen memtable as a new file, while the applier continues with a new
+//! memtable. For a large state, the snapshot writes nothing else, and keeps the older files as they are.
 //!
 //! - `memtable`: the newest writes, in memory, with a `key_map` for each space (see `key`).
 //! - [`section`]: older writes, which are read in place from the last snapshot, through an `index`.
@@ -18,9 +18,9 @@
 //! - [`lsm`]: the tree, which combines all tables.
 //! - `view`: a point-in-time view of the records, from which a digest is computed.
 //! - [`totals`]: the counts of records and bytes.
-//! - [`compaction`]: decides which parts of a snapshot are rewritten.
-//! - `part_merge`: merges those parts in the background.
-//! - `compaction_filter`: finds the records that later parts have replaced.
+//! - [`compaction`]: decides which files of a snapshot are rewritten.
+//! - `section_compaction`: compacts those files in the background.
+//! - `compaction_filter`: finds the records that later files have replaced.
 
 pub(crate) mod ahead;
 pub mod compaction;
@@ -33,8 +33,8 @@ pub mod lsm;
 mod memtable;
 mod merge;
 mod older;
-mod part_merge;
 pub mod section;
+mod section_compaction;
 pub mod totals;
 #[doc(hidden)]
 pub mod view;

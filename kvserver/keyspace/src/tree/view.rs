@@ -53,7 +53,7 @@ impl TreeView {
 
     /// Passes the bytes of each live record in the memtables to `visit`, and releases those tables.
     pub fn visit_memtables(self, mut visit: impl FnMut(&[&[u8]])) -> SectionsView {
-        let OlderTables { frozen, parts, .. } = self.0;
+        let OlderTables { frozen, files, .. } = self.0;
         let memtables = OlderTables { frozen, ..OlderTables::default() };
         let no_damage = OnceCell::new();
         let (cleared_spaces, records) = memtables.merged(&no_damage);
@@ -68,7 +68,7 @@ impl TreeView {
         replaced.sort_unstable();
         replaced.shrink_to_fit();
 
-        let sections = OlderTables { parts, ..OlderTables::default() };
+        let sections = OlderTables { files, ..OlderTables::default() };
         SectionsView { sections, cleared_spaces, replaced }
     }
 }
@@ -82,7 +82,7 @@ impl SectionsView {
         &self,
         mut visit: impl FnMut(Option<&[&[u8]]>) -> io::Result<()>,
     ) -> io::Result<()> {
-        for section in self.sections.parts.iter().flatten() {
+        for section in self.sections.files.iter().flatten() {
             section.verify_index()?;
         }
 

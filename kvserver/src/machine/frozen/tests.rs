@@ -18,7 +18,7 @@ const LONG: Duration = Duration::from_secs(60);
 /// changes.
 fn open(dir: &Path) -> Replicated<KvMachine> {
     let mut machine = KvMachine::default();
-    machine.set_keep(|parts, _, _| parts.len());
+    machine.set_keep(|files, _, _| files.len());
     let disk =
         DiskPersister::open(dir, DiskOptions { segment_bytes: 1 << 20, ..DiskOptions::new(0) })
             .unwrap();
@@ -78,8 +78,8 @@ fn files_after_many_snapshots(level: Level) -> Vec<String> {
 fn snapshot_files_are_compacted_in_the_background_from_level_three_on() {
     for level in [Level::TWO, Level::THREE] {
         let files = files_after_many_snapshots(level);
-        let has_merged = files.iter().any(|name| name.matches('-').count() == 3);
-        assert_eq!(has_merged, level == Level::THREE, "{files:?}");
+        let has_compacted = files.iter().any(|name| name.matches('-').count() == 3);
+        assert_eq!(has_compacted, level == Level::THREE, "{files:?}");
         assert!(files.len() <= 20, "{files:?}");
     }
 }
@@ -120,10 +120,10 @@ fn a_large_state_is_rewritten_at_once_only_after_half_of_it_is_deleted() {
     let (mut machine, _, snapshot) = large_state(45);
 
     // None of these snapshots is published, as if each had failed.
-    for (deleted, kept_parts) in [(20, 1), (25, 0), (25, 0)] {
+    for (deleted, kept_files) in [(20, 1), (25, 0), (25, 0)] {
         delete_first(deleted, &mut machine);
         let frozen = machine.freeze(Some(&snapshot), Room::Enough).unwrap();
-        assert_eq!(frozen.below().len(), kept_parts, "{deleted} are deleted");
+        assert_eq!(frozen.below().len(), kept_files, "{deleted} are deleted");
     }
 }
 
@@ -139,8 +139,8 @@ fn compaction_drops_the_deleted_records_after_a_full_rewrite_has_yielded_to_writ
     machine.published(&snapshot);
 
     let next = machine.freeze(Some(&snapshot), Room::Enough).unwrap();
-    let (place, mut merge) = next.next_merge(next.below(), &[]).unwrap();
-    let mut merged = Vec::new();
-    assert!(merge.advance(u64::MAX, &mut merged).unwrap());
-    assert_eq!((place.start, merged.len() / 4_000_000), (0, 18));
+    let (place, mut compaction) = next.next_compaction(next.below(), &[]).unwrap();
+    let mut compacted = Vec::new();
+    assert!(compaction.advance(u64::MAX, &mut compacted).unwrap());
+    assert_eq!((place.start, compacted.len() / 4_000_000), (0, 18));
 }

@@ -8,7 +8,7 @@ use crate::EntryId;
 use crate::SnapshotMeta;
 use crate::replicated::state_machine::Frozen;
 use crate::rules::SnapshotReason;
-use oarlock_storage::{Batch, MemoryPersister, Part, PartMerge, Persister};
+use oarlock_storage::{Batch, Compaction, MemoryPersister, Persister, SnapshotFile};
 
 /// A frozen state that calls `flush` after its first 1000 bytes.
 struct Flushed(Vec<u8>);
@@ -41,7 +41,7 @@ fn written(len: usize, goes_on: impl Fn(u64) -> bool) -> (Vec<u64>, bool) {
         goes_on(written)
     };
     let staged = frozen
-        .write_staged(&*persister.snapshot_stage(), &mut Merges::default(), &mut goes_on)
+        .write_staged(&*persister.snapshot_stage(), &mut Compactions::default(), &mut goes_on)
         .unwrap();
     let is_written = staged.is_some();
     if let Some(staged) = staged {
@@ -70,45 +70,45 @@ fn an_unwanted_snapshot_is_abandoned() {
     assert!(!is_written && asked.len() == (3 << 20) / PIECE_BYTES, "{asked:?}");
 }
 
-/// A state of 1 MiB on top of one part, for which it starts a merge that never ends. The merge counts the bytes that it
-/// is asked to read.
-struct Merging(Vec<Part>, Arc<AtomicU64>);
+/// A state of 1 MiB on top of one file, for which it starts a compaction that never ends. The compaction counts the
+/// bytes that it is asked to read.
+struct Compacting(Vec<SnapshotFile>, Arc<AtomicU64>);
 
-struct CountingMerge(Arc<AtomicU64>);
+struct CountingCompaction(Arc<AtomicU64>);
 
-impl PartMerge for CountingMerge {
+impl Compaction for CountingCompaction {
     fn advance(&mut self, bytes: u64, _: &mut dyn Write) -> io::Result<bool> {
         self.0.fetch_add(bytes, Ordering::Relaxed);
         Ok(false)
     }
 }
 
-impl Frozen for Merging {
+impl Frozen for Compacting {
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&vec![7; 1 << 20])
     }
 
-    fn below(&self) -> &[Part] {
+    fn below(&self) -> &[SnapshotFile] {
         &self.0
     }
 
-    fn next_merge(
+    fn next_compaction(
         &self,
-        _: &[Part],
+        _: &[SnapshotFile],
         _: &[Range<usize>],
-    ) -> Option<(Range<usize>, Box<dyn PartMerge>)> {
-        Some((0..1, Box::new(CountingMerge(Arc::clone(&self.1)))))
+    ) -> Option<(Range<usize>, Box<dyn Compaction>)> {
+        Some((0..1, Box::new(CountingCompaction(Arc::clone(&self.1)))))
     }
 }
 
 #[test]
-fn a_merge_keeps_up_with_a_snapshot_one_piece_at_a_time() {
+fn a_compaction_keeps_up_with_a_snapshot_one_piece_at_a_time() {
     let read_bytes = Arc::new(AtomicU64::new(0));
-    let below = vec![Part::new(EntryId::new(1, 1), Arc::new(vec![7]))];
+    let below = vec![SnapshotFile::new(EntryId::new(1, 1), Arc::new(vec![7]))];
     let frozen = FrozenState {
         meta: SnapshotMeta { last_included: EntryId::new(2, 1), ..SnapshotMeta::default() },
         why: SnapshotReason::LogIsLong { limit: 1 },
-        state: Box::new(Merging(below, Arc::clone(&read_bytes))),
+        state: Box::new(Compacting(below, Arc::clone(&read_bytes))),
     };
 
     let mut read_at_pauses = vec![0];
@@ -117,7 +117,7 @@ fn a_merge_keeps_up_with_a_snapshot_one_piece_at_a_time() {
         true
     };
     let stage = MemoryPersister::new().snapshot_stage();
-    frozen.write_staged(&*stage, &mut Merges::default(), &mut pause).unwrap().unwrap();
+    frozen.write_staged(&*stage, &mut Compactions::default(), &mut pause).unwrap().unwrap();
     read_at_pauses.push(read_bytes.load(Ordering::Relaxed));
 
     assert_eq!(read_at_pauses.last(), Some(&(READ_PER_WRITTEN_BYTE << 20)));

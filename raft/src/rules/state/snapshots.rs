@@ -141,7 +141,7 @@ impl OwnSnapshot {
         is_due
     }
 
-    /// Begins a snapshot up to `index`. Returns whether it may reuse parts of the current snapshot.
+    /// Begins a snapshot up to `index`. Returns whether it may reuse files of the current snapshot.
     ///
     /// After failures, the attempts alternate between a full snapshot and an incremental one,
     /// because either kind may be the only one that can succeed. If the current snapshot's files

@@ -1,12 +1,12 @@
 //! Snapshot files: writing, publishing, opening and verifying them.
 //!
-//! A snapshot consists of one or more *parts*, each stored in an immutable file. An incremental
-//! snapshot writes only its last part, and reuses the files of earlier snapshots for the others.
-//! The header of the new file refers to those earlier files.
+//! A snapshot consists of one or more immutable files. An incremental snapshot writes only its last
+//! file, and reuses the files of earlier snapshots for the others. The header of the new file
+//! refers to those earlier files.
 //!
 //! Each such reference includes the CRC of the earlier file's footer, which depends on that file's
 //! whole content. The log refers to the snapshot's newest file in the same way. One reference in
-//! the log thus determines the content of all parts, and recovery detects a file that was replaced
+//! the log thus determines the content of all files, and recovery detects a file that was replaced
 //! by another one with the same name.
 //!
 //! # Lifecycle of a file
@@ -21,19 +21,19 @@
 //!
 //! # Compaction
 //!
-//! Compaction (a *merge* in the code) combines consecutive parts into one file. The layer above
-//! selects the parts and produces the content; this module only stores the result.
+//! Compaction combines consecutive files into one. The layer above selects the files and produces
+//! the content; this module only stores the result.
 //!
 //! The input files cannot be replaced in place, because the current and previous snapshots refer to
 //! them by checksum. The output is instead a new file. Its name has the same index and term as that
-//! of the last input file, and a counter (the *merge count*) that is one higher.
+//! of the last input file, and a counter (the *compaction count*) that is one higher.
 //!
 //! The output keeps its temporary name until it is published together with the first snapshot that
 //! includes it. Compaction therefore needs no commit point of its own. A crash before then leaves
 //! only a temporary file, which recovery deletes.
 //!
-//! A header normally refers only to the preceding part, so that the files form a chain. That does
-//! not work after a compaction, because the headers of the later parts still refer to the input
+//! A header normally refers only to the preceding file, so that the files form a chain. That does
+//! not work after a compaction, because the headers of the later files still refer to the input
 //! files and cannot be changed. A snapshot that includes a compacted file therefore lists all of
 //! its earlier files in its own header.
 
@@ -43,26 +43,29 @@ mod stage;
 mod writer;
 
 pub(crate) use reader::{open, open_alone, scrub, snapshot_files};
-pub(crate) use stage::{DiskStage, publish, reused_parts_and_new_bytes};
+pub(crate) use stage::{DiskStage, publish, reused_files_and_new_bytes};
 
 use crate::EntryId;
-use crate::snapshot::PartId;
+use crate::snapshot::SnapshotFileId;
 
-/// The name of the file that stores a snapshot part. If `part` is an [`EntryId`], this is the
-/// newest file of the snapshot that ends at that entry.
-pub(crate) fn name(part: impl Into<PartId>) -> String {
-    let PartId { last_included: EntryId { index, term }, merges } = part.into();
-    match merges {
+/// The name of a snapshot file. If `file` is an [`EntryId`], this is the newest file of the
+/// snapshot that ends at that entry.
+pub(crate) fn name(file: impl Into<SnapshotFileId>) -> String {
+    let SnapshotFileId { last_included: EntryId { index, term }, compaction_count } = file.into();
+    match compaction_count {
         0 => format!("snapshot-{index:020}-{term:020}.snap"),
-        _ => format!("snapshot-{index:020}-{term:020}-{merges}.snap"),
+        _ => format!("snapshot-{index:020}-{term:020}-{compaction_count}.snap"),
     }
 }
 
-/// The part whose file has this name.
-pub(crate) fn part_id_of(file_name: &str) -> Option<PartId> {
+/// The id of the snapshot file with this name.
+pub(crate) fn file_id_of(file_name: &str) -> Option<SnapshotFileId> {
     let mut numbers = file_name.strip_prefix("snapshot-")?.strip_suffix(".snap")?.split('-');
     let last_included = EntryId::new(numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?);
-    let id = PartId { last_included, merges: numbers.next().unwrap_or("0").parse().ok()? };
+    let id = SnapshotFileId {
+        last_included,
+        compaction_count: numbers.next().unwrap_or("0").parse().ok()?,
+    };
     (name(id) == file_name).then_some(id)
 }
 
@@ -70,5 +73,5 @@ pub(crate) fn part_id_of(file_name: &str) -> Option<PartId> {
 /// covers. Returns `None` for other names, including the output of a compaction, which is not a
 /// snapshot by itself.
 pub(crate) fn id_of(name: &str) -> Option<EntryId> {
-    part_id_of(name).filter(|id| !id.is_merged()).map(|id| id.last_included)
+    file_id_of(name).filter(|id| !id.is_compacted()).map(|id| id.last_included)
 }

@@ -7,23 +7,23 @@ use super::{content, name};
 use crate::disk::files::{File, Files};
 use crate::disk::reading::progress_log::ProgressLog;
 use crate::format::{
-    BlockError, EarlierParts, FOOTER_BYTES, HEAD_BYTES, PartRef, SnapshotFooter, SnapshotHead,
-    SnapshotRef,
+    BlockError, EarlierFiles, FOOTER_BYTES, HEAD_BYTES, SnapshotFileRef, SnapshotFooter,
+    SnapshotHead, SnapshotRef,
 };
-use crate::snapshot::PartId;
-use crate::{EntryId, Part, Snapshot, SnapshotBytes, SnapshotMeta, StorageError};
+use crate::snapshot::SnapshotFileId;
+use crate::{EntryId, Snapshot, SnapshotBytes, SnapshotFile, SnapshotMeta, StorageError};
 
 const WRONG_CONTENT: &str = "the checksum of the content does not match";
 
-/// Builds the reference with which a new snapshot's header names the existing file of the part
-/// `id`. Also returns the earlier files that this file's own header refers to.
+/// Builds the reference with which a new snapshot's header names the existing file `id`. Also
+/// returns the earlier files that this file's own header refers to.
 ///
 /// The file's header and footer are read and checked, so that no new snapshot depends on a missing
 /// or corrupt file.
 pub(super) fn reference_to(
     files: &Files,
-    id: PartId,
-) -> Result<(PartRef, EarlierParts), StorageError> {
+    id: SnapshotFileId,
+) -> Result<(SnapshotFileRef, EarlierFiles), StorageError> {
     let name = name(id);
     let damaged = |what: &str| files.damaged(&name, 0, what);
     let file = files.open_existing(&name)?.ok_or_else(|| damaged("it is missing"))?;
@@ -33,11 +33,11 @@ pub(super) fn reference_to(
     let footer = SnapshotFooter::decode(&file.read_at(footer_at, FOOTER_BYTES as u64)?);
     let (footer, footer_crc) =
         footer.map_err(|fault| files.damaged(&name, footer_at, fault.to_string()))?;
-    Ok((PartRef { id, content_bytes: footer.content_bytes, footer_crc }, head.below))
+    Ok((SnapshotFileRef { id, content_bytes: footer.content_bytes, footer_crc }, head.below))
 }
 
-/// The header of the file of the part `id`; `None` if it is invalid.
-fn head_of(file: &File, id: PartId) -> Result<Option<SnapshotHead>, StorageError> {
+/// The header of the file `id`; `None` if it is invalid.
+fn head_of(file: &File, id: SnapshotFileId) -> Result<Option<SnapshotHead>, StorageError> {
     if file.len()? < HEAD_BYTES as u64 {
         return Ok(None);
     }
@@ -51,14 +51,14 @@ fn head_of(file: &File, id: PartId) -> Result<Option<SnapshotHead>, StorageError
 pub(crate) fn snapshot_files(
     files: &Files,
     last_included: EntryId,
-) -> Result<Option<Vec<PartId>>, StorageError> {
-    let mut id = PartId::from(last_included);
+) -> Result<Option<Vec<SnapshotFileId>>, StorageError> {
+    let mut id = SnapshotFileId::from(last_included);
     let mut ids = vec![id];
     loop {
         let Some(file) = files.open_existing(&name(id))? else { return Ok(None) };
         let Some(head) = head_of(&file, id)? else { return Ok(None) };
         ids.extend(head.below.references().iter().map(|below| below.id));
-        let EarlierParts::Chain(next) = head.below else { return Ok(Some(ids)) };
+        let EarlierFiles::Chain(next) = head.below else { return Ok(Some(ids)) };
         id = next.id;
     }
 }
@@ -92,18 +92,18 @@ fn verified(
     last_included: EntryId,
     cluster_id: u64,
     map: bool,
-    expected: Option<&PartRef>,
+    expected: Option<&SnapshotFileRef>,
 ) -> Result<Snapshot, StorageError> {
     let newest = verified_file(files, last_included.into(), cluster_id, map, expected)?;
     let mut below = Vec::new();
-    let mut open = |expected: &PartRef| {
+    let mut open = |expected: &SnapshotFileRef| {
         let file = verified_file(files, expected.id, cluster_id, map, Some(expected))?;
-        below.push(Part::with_id(expected.id, file.content));
+        below.push(SnapshotFile::with_id(expected.id, file.content));
         Ok::<_, StorageError>(file.below)
     };
 
     let mut next = newest.below;
-    while let EarlierParts::Chain(expected) = next {
+    while let EarlierFiles::Chain(expected) = next {
         next = open(&expected)?;
     }
     for expected in next.references().iter().rev() {
@@ -118,15 +118,15 @@ fn verified(
 struct VerifiedFile {
     content: Arc<dyn SnapshotBytes>,
     configuration: Arc<[u8]>,
-    below: EarlierParts,
+    below: EarlierFiles,
 }
 
 fn verified_file(
     files: &Files,
-    id: PartId,
+    id: SnapshotFileId,
     cluster_id: u64,
     map: bool,
-    expected: Option<&PartRef>,
+    expected: Option<&SnapshotFileRef>,
 ) -> Result<VerifiedFile, StorageError> {
     let OpenFile { file, content_bytes, crcs, configuration, below } =
         open_file(files, id, cluster_id, expected)?;
@@ -148,11 +148,11 @@ fn verified_file(
     Ok(VerifiedFile { content, configuration, below })
 }
 
-/// Verifies the checksums of the file of the part `id`, for a [scrub](crate::Scrubber::scrub). The
+/// Verifies the checksums of the file `id`, for a [scrub](crate::Scrubber::scrub). The
 /// earlier files that its header refers to are not verified here.
 pub(crate) fn scrub(
     files: &Files,
-    id: PartId,
+    id: SnapshotFileId,
     cluster_id: u64,
     should_continue: &mut dyn FnMut(u64) -> bool,
 ) -> Result<(), StorageError> {
@@ -169,14 +169,14 @@ struct OpenFile {
     /// The CRC of each chunk of the content.
     crcs: Box<[u32]>,
     configuration: Arc<[u8]>,
-    below: EarlierParts,
+    below: EarlierFiles,
 }
 
 fn open_file(
     files: &Files,
-    id: PartId,
+    id: SnapshotFileId,
     cluster_id: u64,
-    expected: Option<&PartRef>,
+    expected: Option<&SnapshotFileRef>,
 ) -> Result<OpenFile, StorageError> {
     let name = name(id);
     let damaged = |offset: u64, what: &str| files.damaged(&name, offset, what);

@@ -12,10 +12,10 @@ use super::writer::{FileWriter, WrittenFile};
 use crate::disk::files::Files;
 use crate::disk::segment_pool::ReservedSpace;
 use crate::disk::spill::Spills;
-use crate::format::{EarlierParts, LISTED_PARTS_MAX, PartRef, SnapshotHead, SnapshotRef};
-use crate::snapshot::PartId;
+use crate::format::{EarlierFiles, LISTED_FILES_MAX, SnapshotFileRef, SnapshotHead, SnapshotRef};
+use crate::snapshot::SnapshotFileId;
 use crate::{
-    Part, PartWriter, Payload, Snapshot, SnapshotBytes, SnapshotMeta, SnapshotStage,
+    CompactionWriter, Payload, Snapshot, SnapshotBytes, SnapshotFile, SnapshotMeta, SnapshotStage,
     SnapshotWriter, StagedSnapshot, StorageError,
 };
 
@@ -33,29 +33,29 @@ pub(crate) struct DiskStage {
 }
 
 impl DiskStage {
-    /// Builds the references with which a new snapshot's header names the existing `parts` that it
+    /// Builds the references with which a new snapshot's header names the existing `files` that it
     /// reuses.
     ///
     /// Normally the header refers only to the preceding file, which in turn refers to its
-    /// predecessor. Older releases can read such a chain. If one of the parts is the output of a
-    /// compaction, the header lists all parts instead.
-    fn name_parts(&self, parts: &[Part]) -> Result<EarlierParts, StorageError> {
-        if parts.iter().any(|part| part.id().is_merged()) {
-            assert!(parts.len() <= LISTED_PARTS_MAX, "a head cannot list {} parts", parts.len());
-            let reference = |part| match unpublished_file(part) {
-                Some(file) => Ok(file.reference),
-                None => reference_to(&self.files, part.id()).map(|(reference, _)| reference),
+    /// predecessor. Older releases can read such a chain. If one of the files is the output of a
+    /// compaction, the header lists all files instead.
+    fn references_to(&self, files: &[SnapshotFile]) -> Result<EarlierFiles, StorageError> {
+        if files.iter().any(|file| file.id().is_compacted()) {
+            assert!(files.len() <= LISTED_FILES_MAX, "a head cannot list {} files", files.len());
+            let reference = |file| match unpublished_file(file) {
+                Some(written) => Ok(written.reference),
+                None => reference_to(&self.files, file.id()).map(|(reference, _)| reference),
             };
-            return parts.iter().map(reference).collect::<Result<_, _>>().map(EarlierParts::List);
+            return files.iter().map(reference).collect::<Result<_, _>>().map(EarlierFiles::List);
         }
 
-        parts.iter().try_fold(EarlierParts::Nothing, |expected, part| {
-            let (reference, below) = reference_to(&self.files, part.id())?;
+        files.iter().try_fold(EarlierFiles::Nothing, |expected, file| {
+            let (reference, below) = reference_to(&self.files, file.id())?;
             if below != expected {
                 let what = "it builds on a different snapshot than before";
-                return Err(self.files.damaged(&name(part.id()), 0, what));
+                return Err(self.files.damaged(&name(file.id()), 0, what));
             }
-            Ok(EarlierParts::Chain(reference))
+            Ok(EarlierFiles::Chain(reference))
         })
     }
 }
@@ -64,12 +64,12 @@ impl SnapshotStage for DiskStage {
     fn begin(
         &self,
         meta: SnapshotMeta,
-        below: &[Part],
+        below: &[SnapshotFile],
     ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let head = SnapshotHead {
             cluster_id: self.cluster_id,
             id: meta.last_included.into(),
-            below: self.name_parts(below)?,
+            below: self.references_to(below)?,
         };
         let reserved = Some(self.reserved_space.clone());
         Ok(Box::new(DiskWriter {
@@ -82,11 +82,14 @@ impl SnapshotStage for DiskStage {
         }))
     }
 
-    fn begin_merged(&self, last: &Part) -> Result<Option<Box<dyn PartWriter>>, StorageError> {
-        let id = last.id().after_merge();
-        let head = SnapshotHead { cluster_id: self.cluster_id, id, below: EarlierParts::Nothing };
+    fn begin_compaction(
+        &self,
+        last: &SnapshotFile,
+    ) -> Result<Option<Box<dyn CompactionWriter>>, StorageError> {
+        let id = last.id().after_compaction();
+        let head = SnapshotHead { cluster_id: self.cluster_id, id, below: EarlierFiles::Nothing };
         let file = FileWriter::begin(&self.files, head, Arc::default(), None)?;
-        Ok(Some(Box::new(MergedWriter { file, map: self.map })))
+        Ok(Some(Box::new(DiskCompactionWriter { file, map: self.map })))
     }
 
     fn free_bytes(&self) -> Option<u64> {
@@ -105,7 +108,7 @@ impl SnapshotStage for DiskStage {
 struct DiskWriter {
     file: FileWriter,
     meta: SnapshotMeta,
-    below: Vec<Part>,
+    below: Vec<SnapshotFile>,
     map: bool,
     spills: Arc<Spills>,
     /// The number of spill files (temporary files that hold values moved out of memory) that had
@@ -139,12 +142,12 @@ impl SnapshotWriter for DiskWriter {
     }
 }
 
-struct MergedWriter {
+struct DiskCompactionWriter {
     file: FileWriter,
     map: bool,
 }
 
-impl Write for MergedWriter {
+impl Write for DiskCompactionWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.file.write_all(bytes).map_err(io::Error::other)?;
         Ok(bytes.len())
@@ -155,38 +158,38 @@ impl Write for MergedWriter {
     }
 }
 
-impl PartWriter for MergedWriter {
+impl CompactionWriter for DiskCompactionWriter {
     fn len_bytes(&self) -> u64 {
         self.file.len_bytes()
     }
 
-    fn finish_part(self: Box<Self>) -> Result<Part, StorageError> {
-        let (file, content) = self.file.finish(self.map)?;
-        let mut part = Part::with_id(file.reference.id, content);
-        part.handle = Some(Arc::new(file));
-        Ok(part)
+    fn finish(self: Box<Self>) -> Result<SnapshotFile, StorageError> {
+        let (written, content) = self.file.finish(self.map)?;
+        let mut file = SnapshotFile::with_id(written.reference.id, content);
+        file.handle = Some(Arc::new(written));
+        Ok(file)
     }
 }
 
-/// The file of `part`, if it is a compacted part that still has its temporary name.
-fn unpublished_file(part: &Part) -> Option<&WrittenFile> {
-    part.handle.as_ref()?.downcast_ref::<WrittenFile>().filter(|file| !file.is_published())
+/// The handle to `file`, if it is the output of a compaction and still has its temporary name.
+fn unpublished_file(file: &SnapshotFile) -> Option<&WrittenFile> {
+    file.handle.as_ref()?.downcast_ref::<WrittenFile>().filter(|it| !it.is_published())
 }
 
 /// A snapshot whose file is complete.
 struct Staged {
-    below: Vec<Part>,
+    below: Vec<SnapshotFile>,
     file: WrittenFile,
     content: Arc<dyn SnapshotBytes>,
 }
 
-/// Returns two values for a staged snapshot: the ids of the parts that it reuses and that already
+/// Returns two values for a staged snapshot: the ids of the files that it reuses and that already
 /// have their final names, and the total content size of its new files.
-pub(crate) fn reused_parts_and_new_bytes(staged: &StagedSnapshot) -> (Vec<PartId>, u64) {
+pub(crate) fn reused_files_and_new_bytes(staged: &StagedSnapshot) -> (Vec<SnapshotFileId>, u64) {
     let staged = staged.handle.downcast_ref::<Staged>().expect("staged by this persister");
-    let reused = staged.below.iter().filter(|part| unpublished_file(part).is_none());
+    let reused = staged.below.iter().filter(|file| unpublished_file(file).is_none());
     let new_bytes = staged.new_files().map(|file| file.reference.content_bytes).sum();
-    (reused.map(Part::id).collect(), new_bytes)
+    (reused.map(SnapshotFile::id).collect(), new_bytes)
 }
 
 impl Staged {
@@ -207,7 +210,7 @@ pub(crate) fn publish(
     staged.new_files().try_for_each(|file| file.publish(&stage.files, &stage.reserved_space))?;
     stage.files.sync_dir()?;
 
-    let PartRef { content_bytes, footer_crc, .. } = staged.file.reference;
+    let SnapshotFileRef { content_bytes, footer_crc, .. } = staged.file.reference;
     let last_included = meta.last_included;
     let reference = SnapshotRef { last_included, content_bytes, footer_crc, resets_log };
     Ok((Snapshot::on(&staged.below, meta, staged.content), reference))

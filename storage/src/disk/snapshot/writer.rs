@@ -1,4 +1,4 @@
-//! Writes the file of one part under a temporary name, and publishes it under its final name.
+//! Writes one snapshot file under a temporary name, and publishes it under its final name.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +7,7 @@ use super::{content, name};
 use crate::disk::directory::TEMP_SUFFIX;
 use crate::disk::files::{File, Files};
 use crate::disk::segment_pool::{Loan, ReservedSpace};
-use crate::format::{CHUNK_BYTES, HEAD_BYTES, PartRef, SnapshotFooter, SnapshotHead};
+use crate::format::{CHUNK_BYTES, HEAD_BYTES, SnapshotFileRef, SnapshotFooter, SnapshotHead};
 use crate::fs::OpenMode;
 use crate::{SnapshotBytes, StorageError};
 
@@ -206,7 +206,7 @@ impl FileWriter {
         self.complete()?;
         self.file.set_read_only()?;
         self.file.sync()?;
-        let reference = PartRef {
+        let reference = SnapshotFileRef {
             id: self.head.id,
             content_bytes: self.len_bytes(),
             footer_crc: self.footer_crc.expect("it is complete"),
@@ -222,7 +222,7 @@ impl FileWriter {
 /// A complete, synced file.
 pub(super) struct WrittenFile {
     temp: TempFile,
-    pub(super) reference: PartRef,
+    pub(super) reference: SnapshotFileRef,
 }
 
 impl WrittenFile {

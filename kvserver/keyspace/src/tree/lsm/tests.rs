@@ -1,5 +1,5 @@
 //! Compares the tree with a plain map over many random histories: operations, expiries, flushes,
-//! undone writes, freezes, merges, published and failed snapshots, and restores. Some steps run while the
+//! undone writes, freezes, compactions, published and failed snapshots, and restores. Some steps run while the
 //! tree does not count writes.
 //!
 //! Goal: no answer depends on the table that a key is in. Method: run the same operations on
@@ -52,9 +52,9 @@ struct World {
     freezing: Option<Freezing>,
     /// The last snapshot.
     current: Option<Snapshot>,
+    /// How many compactions took all files, how many the newest ones, and how many left later files out.
+    compactions: [usize; 3],
     /// The largest number of sections so far.
-    /// How many merges took all parts, how many the newest ones, and how many left later parts out.
-    merges: [usize; 3],
     most_sections: usize,
     /// The last view, and the records that it must have.
     viewing: Option<(TreeView, Vec<Vec<u8>>)>,
@@ -101,7 +101,7 @@ impl World {
             random,
             freezing: None,
             current: None,
-            merges: [0; 3],
+            compactions: [0; 3],
             most_sections: 0,
             viewing: None,
             most_frozen: 0,
@@ -239,11 +239,11 @@ impl World {
     fn freeze(&mut self) {
         // Sometimes the tree is not given its last snapshot.
         let current = self.current.clone().filter(|_| self.random.u32(..8) > 0);
-        // Keep an arbitrary number of the old parts.
-        let keep = |parts: &[u64], new: u64, whole: u64| {
-            ((new ^ whole) as usize % (4 * parts.len() + 1)).min(parts.len())
+        // Keep an arbitrary number of the old files.
+        let keep = |files: &[u64], new: u64, whole: u64| {
+            ((new ^ whole) as usize % (4 * files.len() + 1)).min(files.len())
         };
-        let small_disk = DiskRoom::with_parts_of(self.random.u64(100..3000));
+        let small_disk = DiskRoom::with_files_of(self.random.u64(100..3000));
         self.data.tree.disk_room = self.random.bool().then_some(small_disk);
         let frozen = self.data.tree.freeze(current.as_ref(), 0, keep);
         let head = head_of(&self.data);
@@ -257,27 +257,29 @@ impl World {
         let damage = OnceCell::new();
         let (cleared_spaces, records) = frozen.to_write(&damage);
         let bytes = section_of(&head, cleared_spaces, records);
-        let mut kept = frozen.kept_parts();
+        let mut kept = frozen.kept_files();
         let busy = 0..self.random.usize(..=kept.len());
         let busy = std::slice::from_ref(&busy).split_at(self.random.usize(..2)).0;
-        if let Some((place, mut merge)) = frozen.next_merge(&kept, busy, self.random.u64(..2000)) {
-            let mut merged = Vec::new();
-            while !merge.advance(self.random.u64(..200), &mut merged).unwrap() {}
+        if let Some((place, mut compaction)) =
+            frozen.next_compaction(&kept, busy, self.random.u64(..2000))
+        {
+            let mut compacted = Vec::new();
+            while !compaction.advance(self.random.u64(..200), &mut compacted).unwrap() {}
             let kind = if place.end < kept.len() { 2 } else { usize::from(place.start > 0) };
-            self.merges[kind] += 1;
-            kept.splice(place, [snapshot_of(merged).parts()[0].clone()]);
+            self.compactions[kind] += 1;
+            kept.splice(place, [snapshot_of(compacted).files()[0].clone()]);
         }
         if kept.is_empty() {
             assert!(bytes == whole, "a frozen state has changed");
         }
         let snapshot = Snapshot::on(&kept, SnapshotMeta::default(), Arc::new(bytes));
-        // A follower receives the snapshot as one part.
+        // A follower receives the snapshot as one file.
         let flat = snapshot_of(snapshot.bytes().into_owned());
         compare(&decode(&flat).tree, &model);
         compare(&decode(&snapshot).tree, &model);
         if self.random.u32(..4) > 0 {
             drop(self.data.tree.rebase_on(&snapshot));
-            self.most_sections = self.most_sections.max(snapshot.parts().len());
+            self.most_sections = self.most_sections.max(snapshot.files().len());
             self.current = Some(snapshot);
         }
     }
@@ -309,7 +311,7 @@ impl World {
 fn no_answer_depends_on_the_table_that_a_key_is_in() {
     let mut most_sections = 0;
     let mut most_frozen = 0;
-    let mut merges = [0; 3];
+    let mut compactions = [0; 3];
     for seed in 0..300 {
         println!("seed {seed}");
         let mut world = World::new(seed);
@@ -334,9 +336,9 @@ fn no_answer_depends_on_the_table_that_a_key_is_in() {
         compare(&world.data.tree, &world.model);
         most_sections = most_sections.max(world.most_sections);
         most_frozen = most_frozen.max(world.most_frozen);
-        merges = [0, 1, 2].map(|nth| merges[nth] + world.merges[nth]);
+        compactions = [0, 1, 2].map(|nth| compactions[nth] + world.compactions[nth]);
     }
-    assert!(merges.iter().all(|count| *count >= 10), "{merges:?}");
+    assert!(compactions.iter().all(|count| *count >= 10), "{compactions:?}");
     assert!(most_sections > 2 && most_frozen > 2, "{most_sections}, {most_frozen}");
 }
 

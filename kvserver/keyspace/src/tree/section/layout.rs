@@ -28,7 +28,7 @@ pub(super) const HAS_BLOCKS: u64 = 1 << 63;
 /// The number of `u64` fields in the directory for each block.
 pub(super) const BLOCK_NUMBERS: usize = 5;
 
-/// The byte offsets of a section and its records in their snapshot file (*part*).
+/// The byte offsets of a section and its records in their snapshot file.
 #[derive(Clone, Debug)]
 pub struct Layout {
     /// Where the section begins.
@@ -92,9 +92,9 @@ impl Layout {
         self.table.end + TRAILER_NUMBERS * size_of::<u64>()
     }
 
-    /// Reads the directory of this section of `part`; `None` if the blocks are out of order or do not exactly fill the
+    /// Reads the directory of this section of `file`; `None` if the blocks are out of order or do not exactly fill the
     /// section.
-    pub(super) fn blocks(&self, part: &[u8]) -> Option<Vec<Block>> {
+    pub(super) fn blocks(&self, file: &[u8]) -> Option<Vec<Block>> {
         if !self.has_blocks {
             let records = self.records.clone();
             let index = self.table.clone();
@@ -118,7 +118,7 @@ impl Layout {
                 filter: take(filter)?,
             })
         };
-        let rows = part[self.table.clone()].as_chunks().0.as_chunks().0;
+        let rows = file[self.table.clone()].as_chunks().0.as_chunks().0;
         let blocks: Vec<Block> = rows.iter().map(block).collect::<Option<_>>()?;
 
         let is_in_order = blocks.is_sorted_by(|a, b| a.last < b.first);

@@ -7,7 +7,7 @@ use std::mem::take;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-use oarlock_storage::{Part, StorageError};
+use oarlock_storage::{SnapshotFile, StorageError};
 
 use super::filter;
 use super::layout::{Block, Layout, TRAILER_NUMBERS};
@@ -46,7 +46,7 @@ const LOOKUP_RANGES_MAX: usize = 64;
 /// One section, open for reading.
 #[derive(Clone, Debug)]
 pub struct Section {
-    pub(crate) part: Part,
+    pub(crate) file: SnapshotFile,
     pub(crate) layout: Layout,
     blocks: Arc<[Block]>,
 }
@@ -70,13 +70,13 @@ impl Cursor {
 }
 
 impl Section {
-    /// Opens the last section in the first `end` bytes of `part`. It checks the trailer and the
+    /// Opens the last section in the first `end` bytes of `file`. It checks the trailer and the
     /// directory, and reads no record.
-    pub(crate) fn last_of(part: &Part, end: usize) -> Result<Self, String> {
-        let layout = Layout::of_last(&part[..end], TRAILER_NUMBERS)?;
-        part.prefetch(layout.records.end..end);
-        let blocks = layout.blocks(part).ok_or("the directory of a section is malformed")?;
-        let section = Self { part: part.clone(), layout, blocks: blocks.into() };
+    pub(crate) fn last_of(file: &SnapshotFile, end: usize) -> Result<Self, String> {
+        let layout = Layout::of_last(&file[..end], TRAILER_NUMBERS)?;
+        file.prefetch(layout.records.end..end);
+        let blocks = layout.blocks(file).ok_or("the directory of a section is malformed")?;
+        let section = Self { file: file.clone(), layout, blocks: blocks.into() };
         if !section.has_blocks() {
             section.index(&section.blocks[0]).check()?;
         }
@@ -93,19 +93,19 @@ impl Section {
         };
         let range_of = |run: &[Block]| Some(run.first()?.records.start..run.last()?.filter.end);
         let ranges = self.blocks.split(has_long_values).filter_map(range_of);
-        ranges.take(LOOKUP_RANGES_MAX).for_each(|range| self.part.expect_lookups(range));
+        ranges.take(LOOKUP_RANGES_MAX).for_each(|range| self.file.expect_lookups(range));
     }
 
     /// Opens a snapshot file that this replica has written, and that therefore consists of one section.
-    pub fn of_whole(part: &Part) -> Self {
-        let section = Self::last_of(part, part.len()).expect("storage verifies snapshots");
-        assert_eq!(section.layout.begin, 0, "a part is written as one section");
+    pub fn of_whole(file: &SnapshotFile) -> Self {
+        let section = Self::last_of(file, file.len()).expect("storage verifies snapshots");
+        assert_eq!(section.layout.begin, 0, "a file is written as one section");
         section
     }
 
     /// The section's header: the bytes before the first record.
     pub fn head(&self) -> &[u8] {
-        &self.part[self.layout.begin..self.layout.records.start]
+        &self.file[self.layout.begin..self.layout.records.start]
     }
 
     /// A bit for each space whose records in older sections are deleted.
@@ -174,12 +174,12 @@ impl Section {
     }
 
     fn may_hold(&self, block: &Block, position: u64) -> bool {
-        filter::may_hold(&self.part[block.filter.clone()], position)
+        filter::may_hold(&self.file[block.filter.clone()], position)
     }
 
     /// The records of `block`, from shortly before `position` on.
     fn records_in(&self, block: &Block, position: u64) -> &[u8] {
-        &self.part[self.start_of(block, position)..block.records.end]
+        &self.file[self.start_of(block, position)..block.records.end]
     }
 
     /// The records from `position` to the end of its space, in order.
@@ -201,7 +201,7 @@ impl Section {
         let Range { start, end } = block.records;
         let first = start + self.index(block).start_before(wanted.saturating_sub(start));
 
-        let mut rest = &self.part[first..end];
+        let mut rest = &self.file[first..end];
         loop {
             let raw = take_intact(&mut rest)?;
             if end - rest.len() > wanted {
@@ -210,15 +210,15 @@ impl Section {
         }
     }
 
-    /// The records in a `range` of the part.
+    /// The records in a `range` of the file.
     fn scan(&self, range: Range<usize>) -> impl Iterator<Item = RawRecord<'_>> + Clone {
-        let mut rest = &self.part[range.clone()];
+        let mut rest = &self.file[range.clone()];
         let mut fetched_end = range.start + LONG_SCAN_BYTES;
         iter::from_fn(move || {
             let offset = range.end - rest.len();
             if offset >= fetched_end {
                 fetched_end = offset + (offset - range.start).min(VERIFIED_AT_ONCE_BYTES);
-                self.part.prefetch(offset..fetched_end.min(range.end));
+                self.file.prefetch(offset..fetched_end.min(range.end));
             }
             take_intact(&mut rest)
         })
@@ -236,7 +236,7 @@ impl Section {
 
     fn index(&self, block: &Block) -> SparseIndex<'_> {
         SparseIndex::new(
-            &self.part[block.index.clone()],
+            &self.file[block.index.clone()],
             block.records.len(),
             block.first..=block.last,
         )
@@ -268,7 +268,7 @@ impl Section {
 
             // The record's length field is read before its checksum is verified. That is safe: the field lies within
             // the range that is verified next, so corruption is detected before the record is decoded.
-            let mut rest = &self.part[offset..end];
+            let mut rest = &self.file[offset..end];
             cursor.offset = offset + claimed_len(rest);
             if cursor.verified_end < cursor.offset {
                 let new_end = self.layout.records.end.min(cursor.offset + VERIFIED_AT_ONCE_BYTES);
@@ -295,7 +295,7 @@ impl Section {
         let mut blocks = self.blocks_from(first).iter().take_while(|block| block.first <= last);
         blocks.try_for_each(|block| {
             let end = block.records.start + self.index(block).end_of(last);
-            self.part.check(self.start_of(block, first)..end)
+            self.file.check(self.start_of(block, first)..end)
         })
     }
 
@@ -311,7 +311,7 @@ impl Section {
     }
 
     fn verify(&self, range: Range<usize>) -> io::Result<()> {
-        self.part.check(range).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+        self.file.check(range).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
     }
 }
 
@@ -332,7 +332,7 @@ impl Section {
 
     /// Returns whether the block has a tombstone.
     fn check_block(&self, block: &Block) -> Result<bool, String> {
-        let mut rest = &self.part[block.records.clone()];
+        let mut rest = &self.file[block.records.clone()];
         let mut index = IndexBuilder::default();
         let mut positions = Vec::new();
         let mut prefix = Vec::new();
@@ -371,10 +371,10 @@ impl Section {
             positions.extend(self.has_blocks().then_some(key.position));
         }
 
-        if index.into_bytes() != self.part[block.index.clone()] {
+        if index.into_bytes() != self.file[block.index.clone()] {
             return Err("the index does not match the records".to_owned());
         }
-        if filter::of(&positions) != self.part[block.filter.clone()] {
+        if filter::of(&positions) != self.file[block.filter.clone()] {
             return Err("the filter does not match the records".to_owned());
         }
         let ends = positions.first().zip(positions.last());

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use oarlock_storage::{EntryId, Part};
+use oarlock_storage::{EntryId, SnapshotFile};
 
 use super::*;
 use crate::key::{CHUNKS, KeyRef, Record, Value, space_begin};
 use crate::snapshot::tests::section_of;
 use crate::tree::ahead::{Ahead, KEYS_AHEAD};
 
-fn part_of(bytes: Vec<u8>) -> Part {
-    Part::new(EntryId::default(), Arc::new(bytes))
+fn file_of(bytes: Vec<u8>) -> SnapshotFile {
+    SnapshotFile::new(EntryId::default(), Arc::new(bytes))
 }
 
 /// Records in two spaces. Every second position has three of them.
@@ -26,9 +26,9 @@ fn records(positions: u64, value: &[u8]) -> Vec<Record<'_>> {
 fn every_record_can_be_looked_up_and_iterated_from_in_both_formats() {
     let records = records(1200, &[7; 700]);
     for level in [2, 3] {
-        let section = Section::of_whole(&part_of(section_of(&[level], 0, records.iter().copied())));
+        let section = Section::of_whole(&file_of(section_of(&[level], 0, records.iter().copied())));
         section.check(true).unwrap();
-        let blocks = section.layout.blocks(&section.part).unwrap();
+        let blocks = section.layout.blocks(&section.file).unwrap();
         assert_eq!(blocks.len(), if level == 3 { 6 } else { 1 });
 
         for space_records in records.chunks(records.len() / 2) {
@@ -48,7 +48,7 @@ fn prefetching_finds_the_bytes_near_each_record_and_leaves_absent_positions() {
     let records = records(1200, &[7; 700]);
     // The first lies in no block, and the Bloom filter rejects the second.
     let absent = [space_begin(CHUNKS + 2), space_begin(CHUNKS) + 1];
-    let section = Section::of_whole(&part_of(section_of(&[3], 0, records.iter().copied())));
+    let section = Section::of_whole(&file_of(section_of(&[3], 0, records.iter().copied())));
     for batch in records.chunks(KEYS_AHEAD) {
         let present = batch.iter().map(|record| record.key.position);
         let mut positions = absent.into_iter().chain(present).collect();
@@ -78,13 +78,13 @@ fn the_bloom_filter_has_few_false_positives() {
 #[test]
 fn any_change_of_an_index_a_filter_or_the_directory_is_refused() {
     let good = section_of(&[3], 0, records(4, &[7; 700]).into_iter());
-    let blocks = Section::of_whole(&part_of(good.clone())).layout.blocks(&good).unwrap();
+    let blocks = Section::of_whole(&file_of(good.clone())).layout.blocks(&good).unwrap();
     for offset in (1..good.len()).filter(|at| !blocks.iter().any(|it| it.records.contains(at))) {
         for bit in [1, 128] {
             let mut bytes = good.clone();
             bytes[offset] ^= bit;
             let checked =
-                Section::last_of(&part_of(bytes), good.len()).and_then(|it| it.check(true));
+                Section::last_of(&file_of(bytes), good.len()).and_then(|it| it.check(true));
             assert!(checked.is_err(), "byte {offset} of {}", good.len());
         }
     }

@@ -72,7 +72,7 @@ impl Store {
         }
         // A snapshot can reuse files of the previous snapshot, but in production only large states do so. Force the
         // small simulated states to reuse files too, and keep an arbitrary number of them.
-        machine.set_keep(|parts, new, whole| (new ^ whole) as usize % (parts.len() + 1));
+        machine.set_keep(|files, new, whole| (new ^ whole) as usize % (files.len() + 1));
         Self {
             machine,
             events: Vec::new(),
@@ -197,7 +197,7 @@ impl StateMachine for Store {
         assert!(garbage.is_some(), "the store does not recognise its last frozen state");
         assert_eq!(self.fingerprint(), before, "rebasing on the snapshot changed the state");
 
-        self.events.push(StoreEvent::Published { is_incremental: snapshot.parts().len() > 1 });
+        self.events.push(StoreEvent::Published { is_incremental: snapshot.files().len() > 1 });
         garbage
     }
 

@@ -1,25 +1,25 @@
-//! Merges consecutive sections of a snapshot into one. The merge proceeds in steps, each of which covers a range of
-//! keys.
+//! Compacts consecutive sections of a snapshot into one. The compaction proceeds in steps, each of which covers a range
+//! of keys.
 //!
 //! The snapshot thread writes new snapshots between these steps. A snapshot that is needed to free the memtable's
-//! memory therefore never has to wait for a merge to end.
+//! memory therefore never has to wait for a compaction to end.
 
 use std::cell::{Cell, OnceCell};
 use std::io::{self, Write};
 use std::iter;
 
-use oarlock_storage::PartMerge;
+use oarlock_storage::Compaction;
 
 use crate::tree::compaction_filter::CompactionFilter;
 use crate::tree::merge::Merged;
 use crate::tree::section::{Cursor, Section, SectionWriter};
 
-/// After a record that is much longer than a step, the merge skips at most this many steps. Such records are cheap to
-/// copy, and a few of them can fill a small disk, so their space should be reclaimed soon.
+/// After a record that is much longer than a step, the compaction skips at most this many steps. Such records are cheap
+/// to copy, and a few of them can fill a small disk, so their space should be reclaimed soon.
 const SKIPPED_STEPS_MAX: u64 = 3;
 
-/// A merge that is under way.
-pub(super) struct SectionMerge {
+/// A compaction that is under way.
+pub(super) struct SectionCompaction {
     /// Newest first.
     inputs: Vec<Input>,
     /// The snapshot's newest section, whose head the result gets.
@@ -28,7 +28,7 @@ pub(super) struct SectionMerge {
     /// Each step reads this many times as many bytes as it is asked to.
     speed: u64,
     /// How much more the steps so far have read than they should. A step reads whole records, so it can exceed its
-    /// budget by far. Later steps read less, or else large values would make the merge run faster than intended.
+    /// budget by far. Later steps read less, or else large values would make the compaction run faster than intended.
     excess_bytes: u64,
     cleared_spaces: u64,
     /// `None` until the head is written.
@@ -43,8 +43,8 @@ struct Input {
     cursor: Cell<Cursor>,
 }
 
-impl SectionMerge {
-    /// A merge of `sections`, which come oldest first.
+impl SectionCompaction {
+    /// A compaction of `sections`, which come oldest first.
     pub(super) fn new(
         sections: Vec<Section>,
         newest: Section,
@@ -69,8 +69,8 @@ impl SectionMerge {
         }
     }
 
-    /// Writes the header of the merged section, which is a copy of the newest section's header. Its content does not
-    /// matter: only the header of a snapshot's last section is used, and a merged section is never the last.
+    /// Writes the header of the compacted section, which is a copy of the newest section's header. Its content does not
+    /// matter: only the header of a snapshot's last section is used, and a compacted section is never the last.
     fn write_head(&self, out: &mut dyn Write) -> io::Result<SectionWriter> {
         let newest = &self.newest;
         newest.verify_ends()?;
@@ -81,7 +81,7 @@ impl SectionMerge {
     }
 }
 
-impl PartMerge for SectionMerge {
+impl Compaction for SectionCompaction {
     fn advance(&mut self, bytes: u64, out: &mut dyn Write) -> io::Result<bool> {
         let due_bytes = bytes.saturating_mul(self.speed);
         if self.excess_bytes >= due_bytes {
@@ -101,8 +101,8 @@ impl PartMerge for SectionMerge {
                 let used_bytes = ahead.offset - input.cursor.replace(ahead).offset;
                 read_bytes.set(read_bytes.get() + used_bytes as u64);
                 let record = input.section.next_verified(&mut ahead, input.hidden_spaces, damage);
-                // Each step of the merge reads the next record of every input, so a long record may be read in many
-                // steps before it is merged. Remember that its checksum is verified already.
+                // Each step of the compaction reads the next record of every input, so a long record may be read in
+                // many steps before it is merged. Remember that its checksum is verified already.
                 input.cursor.set(input.cursor.get().verified_as_far_as(ahead));
                 record
             })
@@ -138,7 +138,7 @@ impl PartMerge for SectionMerge {
 mod tests {
     use std::sync::Arc;
 
-    use oarlock_storage::{EntryId, Part};
+    use oarlock_storage::{EntryId, SnapshotFile};
 
     use super::*;
     use crate::key::{CHUNKS, KeyRef, Record, Value, space_begin};
@@ -146,25 +146,25 @@ mod tests {
 
     const STEP_BYTES: usize = 1 << 10;
 
-    /// How many records with values of `value_bytes` a merge copies in 16 steps.
+    /// How many records with values of `value_bytes` a compaction copies in 16 steps.
     fn records_in_16_steps(value_bytes: usize) -> usize {
         let bytes = vec![7; value_bytes];
         let value = Some(Value { bytes: &bytes[..], ..Value::default() });
         let key = |nth| KeyRef { position: space_begin(CHUNKS) + nth, bytes: b"k" };
         let bytes = section_of(&[3], 0, (0..20).map(|nth| Record { key: key(nth), value }));
-        let section = Section::of_whole(&Part::new(EntryId::default(), Arc::new(bytes)));
+        let section = Section::of_whole(&SnapshotFile::new(EntryId::default(), Arc::new(bytes)));
 
         let filter = CompactionFilter::default();
-        let mut merge = SectionMerge::new(vec![section.clone()], section, filter, 1);
-        let mut merged = Vec::new();
+        let mut compaction = SectionCompaction::new(vec![section.clone()], section, filter, 1);
+        let mut compacted = Vec::new();
         for _ in 0..16 {
-            assert!(!merge.advance(STEP_BYTES as u64, &mut merged).unwrap());
+            assert!(!compaction.advance(STEP_BYTES as u64, &mut compacted).unwrap());
         }
-        merged.len() / value_bytes
+        compacted.len() / value_bytes
     }
 
     #[test]
-    fn a_merge_skips_up_to_three_steps_after_a_long_record() {
+    fn a_compaction_skips_up_to_three_steps_after_a_long_record() {
         assert_eq!([2, 4, 8].map(|steps| records_in_16_steps(steps * STEP_BYTES)), [8, 4, 4]);
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::options;
 use crate::disk::{DiskOptions, DiskPersister, snapshot};
 use crate::format::{CHUNK_BYTES, HEAD_BYTES};
-use crate::{Batch, Entry, EntryId, Part, Persister, Snapshot, SnapshotMeta, StorageError};
+use crate::{Batch, Entry, EntryId, Persister, Snapshot, SnapshotFile, SnapshotMeta, StorageError};
 
 /// A directory with a log, and a snapshot at every entry.
 struct Rounds {
@@ -26,13 +26,13 @@ impl Rounds {
         Self { persister, current }
     }
 
-    /// Appends an entry, and takes an incremental snapshot that reuses the first `kept` parts of
+    /// Appends an entry, and takes an incremental snapshot that reuses the first `kept` files of
     /// the current snapshot.
     fn next(&mut self, kept: usize) {
         let index = self.current.as_ref().map_or(0, |s| s.meta.last_included.index) + 1;
         let entry = Entry { id: EntryId::new(index, 1), tag: 0, data: vec![7; 100].into() };
         self.persister.persist(&Batch { entries: vec![entry], ..Batch::default() }).unwrap();
-        let below: &[Part] = self.current.as_ref().map_or(&[], |s| &s.parts()[..kept]);
+        let below: &[SnapshotFile] = self.current.as_ref().map_or(&[], |s| &s.files()[..kept]);
         let mut writer = self.persister.snapshot_stage().begin(meta(index), below).unwrap();
         writer.write(format!("{index} ").as_bytes()).unwrap();
         let staged = writer.finish().unwrap();
@@ -83,7 +83,7 @@ fn damage(dir: &Path, index: u64) {
 }
 
 #[test]
-fn corruption_of_a_part_that_only_the_current_snapshot_uses_is_survived() {
+fn corruption_of_a_file_that_only_the_current_snapshot_uses_is_survived() {
     let dir = tempfile::tempdir().unwrap();
     let mut rounds = Rounds::begin(dir.path());
     (0..3).for_each(|kept| rounds.next(kept));
@@ -96,7 +96,7 @@ fn corruption_of_a_part_that_only_the_current_snapshot_uses_is_survived() {
     let entry = rounds.persister.shape.last().index;
     assert_eq!(entry, 3, "the log has the rest");
     let below = rounds.current.take().unwrap();
-    let mut writer = rounds.persister.snapshot_stage().begin(meta(entry), below.parts()).unwrap();
+    let mut writer = rounds.persister.snapshot_stage().begin(meta(entry), below.files()).unwrap();
     writer.write(b"three").unwrap();
     let staged = writer.finish().unwrap();
     rounds.persister.save_state_and_snapshot(&Batch::default(), staged).unwrap();
@@ -106,7 +106,7 @@ fn corruption_of_a_part_that_only_the_current_snapshot_uses_is_survived() {
 }
 
 #[test]
-fn corruption_of_a_part_that_both_snapshots_share_is_reported() {
+fn corruption_of_a_file_that_both_snapshots_share_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let mut rounds = Rounds::begin(dir.path());
     (0..3).for_each(|kept| rounds.next(kept));
@@ -125,24 +125,24 @@ fn no_snapshot_builds_on_a_missing_or_damaged_file() {
     let dir = tempfile::tempdir().unwrap();
     let mut rounds = Rounds::begin(dir.path());
     (0..3).for_each(|kept| rounds.next(kept));
-    let parts = rounds.current.clone().unwrap().parts().to_vec();
+    let files = rounds.current.clone().unwrap().files().to_vec();
     let stage = rounds.persister.snapshot_stage();
-    assert!(stage.begin(meta(4), &parts).is_ok());
-    assert!(stage.begin(meta(4), &parts[1..]).is_err(), "the second is not the first");
+    assert!(stage.begin(meta(4), &files).is_ok());
+    assert!(stage.begin(meta(4), &files[1..]).is_err(), "the second is not the first");
     for index in 1..=3 {
         let path = dir.path().join(snapshot::name(EntryId::new(index, 1)));
         let good = fs::read(&path).unwrap();
         fs::remove_file(&path).unwrap();
-        assert!(stage.begin(meta(4), &parts).is_err(), "{index} is gone");
+        assert!(stage.begin(meta(4), &files).is_err(), "{index} is gone");
         for at in [20, good.len() - 40] {
             let mut bytes = good.clone();
             bytes[at] ^= 1;
             fs::write(&path, bytes).unwrap();
-            assert!(stage.begin(meta(4), &parts).is_err(), "{index} is damaged at {at}");
+            assert!(stage.begin(meta(4), &files).is_err(), "{index} is damaged at {at}");
         }
         fs::write(&path, good).unwrap();
     }
-    assert!(stage.begin(meta(4), &parts).is_ok());
+    assert!(stage.begin(meta(4), &files).is_ok());
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn corruption_of_an_open_snapshot_is_reported_with_its_offset() {
             persister.persist(&Batch { entries, ..Batch::default() }).unwrap();
             let mut current: Option<Snapshot> = None;
             for (index, len) in [(1, 3 * CHUNK_BYTES + 5), (2, 100)] {
-                let below = current.as_ref().map_or(&[][..], Snapshot::parts);
+                let below = current.as_ref().map_or(&[][..], Snapshot::files);
                 let mut writer = persister.snapshot_stage().begin(meta(index), below).unwrap();
                 writer.write(&vec![7; len]).unwrap();
                 let staged = writer.finish().unwrap();
@@ -208,7 +208,7 @@ fn corruption_of_an_open_snapshot_is_reported_with_its_offset() {
             let current = current.unwrap();
             current.check(0, usize::MAX).unwrap();
             spoil(dir.path(), 1, (HEAD_BYTES + 2 * CHUNK_BYTES + 9) as u64);
-            // The last byte of the last part.
+            // The last byte of the last file.
             spoil(dir.path(), 2, (HEAD_BYTES + 99) as u64);
             let place = |at: usize, len: usize| match current.check(at, len) {
                 Ok(()) => None,
@@ -229,7 +229,7 @@ fn corruption_of_an_open_snapshot_is_reported_with_its_offset() {
 }
 
 #[test]
-fn a_part_is_written_back_in_small_steps_between_its_syncs() {
+fn a_file_is_written_back_in_small_steps_between_its_syncs() {
     const STEP_BYTES: u64 = 256 << 10;
     let disk = super::SimFs::new();
     let persister = super::open(&disk).unwrap();
