@@ -227,7 +227,7 @@ fn hashed_key(chunks: &Chunks<'_>, field: &[u8]) -> SmallVec<u8, 64> {
 }
 
 fn key_of(hash: u64, field: &[u8]) -> SmallVec<u8, 64> {
-    let mut key = SmallVec::from_slice(&hash.to_be_bytes());
-    key.extend_from_slice(field);
+    let mut key = SmallVec::from(&hash.to_be_bytes());
+    key.extend_from_slice_copy(field);
     key
 }

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use oarlock_lab::run::Test;
-use parking_lot::RwLock;
+use parking_lot::RecursiveRwLock;
 use virtual_time::process;
 
 use crate::{seed, threads};
@@ -25,7 +25,7 @@ const SYNC_TIME: Range<Duration> = Duration::from_millis(4)..Duration::from_mill
 
 /// A lock that every test holds while it runs. A test that measures latency in real time holds it
 /// exclusively, and all other tests share it.
-static MACHINE: RwLock<()> = RwLock::new(());
+static MACHINE: RecursiveRwLock<()> = RecursiveRwLock::new(());
 
 /// Runs a test of the suites on `subject`.
 pub fn run_test<S>(test: Test<S>, subject: impl FnOnce() -> S + Send) {
@@ -83,12 +83,12 @@ pub fn run_in_executable(executable: &Path, runs_alone: bool) {
         command.env(virtual_time::TIME_VARIABLE, "virtual");
     }
 
-    // `read_recursive` lets other tests start even while a test is waiting for the exclusive lock.
+    // This kind of lock lets other tests start even while a test is waiting for the exclusive lock.
     // The waiting test runs when they have all finished.
     let _turn = if runs_alone && !virtual_time::is_enabled() {
         (None, Some(MACHINE.write()))
     } else {
-        (Some(MACHINE.read_recursive()), None)
+        (Some(MACHINE.read()), None)
     };
     process::run(command);
 }

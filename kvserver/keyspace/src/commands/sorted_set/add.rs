@@ -109,7 +109,7 @@ fn zincrby(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 fn add(data: &mut Database<'_>, mut args: Args<'_>, options: Options) -> CommandResult {
     let key = args.take()?;
     let options = options.take(&mut args)?;
-    let mut pairs = SmallVec::<[_; 2]>::new();
+    let mut pairs = SmallVec::<_, 2>::new();
     for [score, member] in args.pairs()? {
         pairs.push((score::parse(&data.budget, score, "value is not a valid float")?, member));
     }

@@ -76,8 +76,8 @@ impl<'a> Scored<'a> {
     /// Its key in the tree.
     pub(super) fn key(self) -> SmallVec<u8, 64> {
         let mut key = SmallVec::with_capacity(SCORE_BYTES + self.member.len());
-        key.extend_from_slice(&score::to_bytes(self.score));
-        key.extend_from_slice(self.member);
+        key.extend_from_slice_copy(&score::to_bytes(self.score));
+        key.extend_from_slice_copy(self.member);
         key
     }
 }

@@ -108,7 +108,7 @@ impl<'n> ConsumerGroup<'n> {
         let mut key = varints([self.number]);
         key.push(tag);
         key.extend(varints(consumer));
-        key.extend_from_slice(rest);
+        key.extend_from_slice_copy(rest);
         key
     }
 
@@ -126,7 +126,7 @@ impl<'n> ConsumerGroup<'n> {
 
     pub(super) fn idle_key(&self, pending: Pending) -> Buffer {
         let mut key = self.key(IDLE_INDEX, None, &pending.delivered_millis.to_be_bytes());
-        key.extend_from_slice(&pending.id.to_bytes());
+        key.extend_from_slice_copy(&pending.id.to_bytes());
         key
     }
 }
@@ -437,7 +437,7 @@ impl Stream<'_> {
     /// The end of the range is found by incrementing the last byte of the prefix. That cannot overflow, because a
     /// prefix ends with a tag or a varint, whose last byte is below 128.
     pub(super) fn ranks_with_prefix(&self, prefix: &[u8]) -> Result<Range<usize>, OpError> {
-        let mut after = Buffer::from_slice(prefix);
+        let mut after = Buffer::from(prefix);
         after[prefix.len() - 1] += 1;
         self.ranks_between(prefix, &after)
     }
@@ -458,8 +458,8 @@ impl Stream<'_> {
 }
 
 fn group_key(name: &[u8]) -> Buffer {
-    let mut key = Buffer::from_slice(GROUPS);
-    key.extend_from_slice(name);
+    let mut key = Buffer::from(GROUPS);
+    key.extend_from_slice_copy(name);
     key
 }
 
