@@ -3,9 +3,6 @@
 //! - [`engine`] does the work of one task: it reads input, counts, sorts and merges.
 //! - [`job`] spreads the tasks of a job over workers, on this machine and on others.
 //! - [`timeline`] draws which worker ran which task, and when.
-//!
-//! Items that are hidden from this documentation are for Oarlock's other crates, and are not public
-//! API.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

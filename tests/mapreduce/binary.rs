@@ -71,11 +71,10 @@ fn binary_files_are_neither_cut_nor_joined() {
             let options = ["--split", split, "--task-bytes", task_bytes];
             let (output, said) = folder.output_and_remarks(&[&job[..], &options, &names].concat());
             assert_eq!(output, sums, "{options:?}");
-            for warning in ["image: it is a PNG", "numbers: it is binary", "utf16: it is UTF-16LE"]
-            {
+            for warning in ["image: it is a PNG", "numbers, utf16: it is binary"] {
                 assert!(said.contains(warning), "{said}");
             }
-            assert_eq!(said.lines().count(), 3, "{said}");
+            assert_eq!(said.lines().count(), 2, "{said}");
         }
     }
 }

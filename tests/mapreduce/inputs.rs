@@ -28,30 +28,35 @@ pub(crate) fn printed_and_said(folder: &Path, args: &[&str]) -> (String, String)
 }
 
 #[test]
-fn count_and_index_decode_alike_and_report_the_guessed_encoding() {
+fn count_and_index_decode_alike() {
     let folder = folder_with(&[
-        ("in/latin", b"M\xfcller\n"),
+        ("in/latin", b"\nM\xfcller\n"),
         ("in/utf16", b"\xff\xfeM\0\xfc\0l\0l\0e\0r\0"),
-        ("in/utf8", "हिन्दी u\u{308}ber".as_bytes()),
+        ("in/utf8", "\u{feff}हिन्दी u\u{308}ber".as_bytes()),
     ]);
 
-    let (counts, said) = printed_and_said(folder.path(), &["count", "in"]);
-    assert_eq!(counts, "Müller\t2\nu\u{308}ber\t1\nहिन्दी\t1\n");
-    assert!(said.contains("in/latin: text that is not UTF-8 was read as windows-1252"), "{said}");
+    let named = |command| printed(folder.path(), &[command, "in", "--encoding", "cp1252"]);
+    assert_eq!(named("count"), "Müller\t2\nu\u{308}ber\t1\nहिन्दी\t1\n");
+    assert_eq!(
+        named("index"),
+        "Müller\tin/latin\tin/utf16\nu\u{308}ber\tin/utf8\nहिन्दी\tin/utf8\n"
+    );
 
-    let (index, said) = printed_and_said(folder.path(), &["index", "in"]);
-    assert_eq!(index, "Müller\tin/latin\tin/utf16\nu\u{308}ber\tin/utf8\nहिन्दी\tin/utf8\n");
-    assert!(said.contains("in/latin: text that is not UTF-8 was read as windows-1252"), "{said}");
+    for command in ["count", "index"] {
+        let error = refused(folder.path(), &[command, "in"]);
+        assert!(error.contains("in/latin, line 2: the text is not valid UTF-8"), "{error}");
+    }
 
-    let named = |command| printed(folder.path(), &[command, "in/latin", "--encoding", "cp1251"]);
-    assert_eq!(named("count"), "Mьller\t1\n");
-    assert_eq!(named("index"), "Mьller\tin/latin\n");
+    let input = File::open(folder.path().join("in/latin")).expect("a file");
+    let output = mr(folder.path(), &["count"]).stdin(input).output().expect("the program starts");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("-, line 2: the text is not valid UTF-8"), "{error}");
 }
 
 #[test]
 fn files_with_the_same_warning_share_a_line() {
     let names = ["1", "2", "3", "4", "5"];
-    let folder = folder_with(&names.map(|name| (name, &b"caf\xe9"[..])));
+    let folder = folder_with(&names.map(|name| (name, &b"\x1b[1mcafe"[..])));
     let (_, said) = printed_and_said(folder.path(), &[&["count"], &names[..]].concat());
     assert!(
         said.starts_with("oarlock: 1, 2, 3 and 2 more: ") && said.lines().count() == 1,

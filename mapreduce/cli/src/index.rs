@@ -43,7 +43,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         };
         Ok(PlannedJob {
             splits,
-            recipe: Recipe::IndexOf {
+            recipe: Recipe::Index {
                 encoding: encoding.to_string(),
                 ignored: ignored.clone(),
                 is_exact,

@@ -21,9 +21,9 @@ const NAMED_FILES_MAX: usize = 3;
 const WARNINGS_MAX: usize = 20;
 
 /// The help of `--encoding`.
-pub(super) const ENCODING_HELP: &str = "The encoding of text that is not UTF-8, such as \
-    windows-1252, shift_jis or utf-16le; `auto` guesses it and says so, `utf-8` takes all bytes as \
-    they are";
+pub(super) const ENCODING_HELP: &str = "The encoding of files that have no byte-order mark, such \
+    as windows-1252, shift_jis or utf-16le; `auto` requires valid UTF-8, and `utf-8` takes all \
+    bytes as they are";
 
 /// Expands `paths` to a list of files, which may be empty.
 ///
@@ -44,7 +44,7 @@ pub(super) fn no_files_in(paths: &[PathBuf]) -> String {
 /// Examines the `files` that a job's shell commands will read, and warns about binary files and unusual line ends.
 /// Returns the paths of the binary files.
 pub(super) fn check_for_commands(files: &[InputFile]) -> anyhow::Result<BTreeSet<PathBuf>> {
-    let report = input::inspect_bytes(files)?;
+    let report = input::check_bytes(files)?;
     report_warnings(&report.warnings);
     Ok(report.binary_files)
 }

@@ -10,7 +10,7 @@ use oarlock_cli::address::check_address;
 use oarlock_cli::exit::NoAnswer;
 use oarlock_cli::secret::read_secret;
 use oarlock_cli::{open_files, output, signals};
-use oarlock_mapreduce::engine::input::{Encoding, UnknownEncoding};
+use oarlock_mapreduce::engine::input::UnknownEncoding;
 use oarlock_mapreduce::job::rules::End;
 use oarlock_mapreduce::job::{
     CommandProgram, Commands, Files, Index, Program, Recipe, WorkError, WorkerOptions, work,
@@ -123,11 +123,10 @@ fn program_for(
             admit(commands)?;
             Ok(Arc::new(CommandProgram::unpack(commands.clone(), folder)?))
         }
-        Recipe::IndexOf { encoding, ignored, is_exact } => {
+        Recipe::Index { encoding, ignored, is_exact } => {
             let unknown = |error: UnknownEncoding| WorkError::Refused(error.to_string());
             Ok(Index::program(encoding.parse().map_err(unknown)?, ignored.clone(), *is_exact))
         }
-        Recipe::Index => Ok(Index::program(Encoding::default(), Vec::new(), true)),
         _ => Err(WorkError::Refused(
             "the job runs a custom program: start that program as the worker instead".to_owned(),
         )),

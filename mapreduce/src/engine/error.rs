@@ -17,15 +17,15 @@ pub enum Error {
     },
     /// A compressed input is damaged or was cut off.
     #[error(
-        "{}: the {packing} data are damaged or cut off ({error}); \
-         `{packing} -t` checks the file, and a new copy may help",
+        "{}: the {compression} data are damaged or cut off ({error}); \
+         `{compression} -t` checks the file, and a new copy may help",
         path.display()
     )]
     Damaged {
         /// The input.
         path: PathBuf,
         /// The program that compressed the input: `gzip`, `zstd`, `bzip2` or `xz`.
-        packing: &'static str,
+        compression: &'static str,
         /// The error of the decompressor.
         error: io::Error,
     },

@@ -15,18 +15,9 @@ const SHOWN_PROCESS_NUMBERS: u64 = 10_000;
 /// A label quotes at most this many characters of the reason for a failure.
 const REASON_CHARS_MAX: usize = 600;
 
-/// Returns one bar for each attempt, in the row of the worker that made it.
-pub fn bars(job: &Job) -> Vec<Bar> {
-    let mut bars = Vec::new();
-    for (id, task) in job.tasks() {
-        bars.extend(task.attempts.iter().map(|attempt| bar(job, id, attempt)));
-    }
-    bars
-}
-
-/// Like [`bars`], but a label also names a map task's input, and the reason why a failed attempt failed. `splits` must
-/// be the map inputs that the job was started with.
-pub fn detailed_bars(state: &JobState, splits: &[Split]) -> Vec<Bar> {
+/// Returns one bar for each attempt, in the row of the worker that made it. A label names a map task's input, and the
+/// reason why a failed attempt failed. `splits` must be the map inputs that the job was started with.
+pub fn bars(state: &JobState, splits: &[Split]) -> Vec<Bar> {
     let failures = state.failures();
     state.look(|job| job.map_or_default(|job| labelled_bars(job, splits, &failures)))
 }
@@ -49,7 +40,7 @@ fn labelled_bars(
                 Some(reason) => format!("{name}; {}", one_line(reason)),
                 None => name.clone(),
             };
-            bars.push(Bar { label, ..bar(job, id, attempt) });
+            bars.push(bar(job, id, attempt, label));
         }
     }
     bars
@@ -69,7 +60,7 @@ fn one_line(reason: &str) -> String {
     words.join(" ").chars().take(REASON_CHARS_MAX).collect()
 }
 
-fn bar(job: &Job, task: TaskId, attempt: &Attempt) -> Bar {
+fn bar(job: &Job, task: TaskId, attempt: &Attempt, label: String) -> Bar {
     let machine = job.machine_of(attempt.worker.process);
     let process = attempt.worker.process % SHOWN_PROCESS_NUMBERS;
     let thread = attempt.worker.slot + 1;
@@ -83,7 +74,7 @@ fn bar(job: &Job, task: TaskId, attempt: &Attempt) -> Bar {
 
     Bar {
         row: format!("{machine} {process}.{thread}"),
-        label: task.to_string(),
+        label,
         begin: attempt.began,
         end: attempt.ended.unwrap_or(job.now()),
         colour,

@@ -15,8 +15,7 @@ use super::summary::TaskSummary;
 use crate::engine::input::Split;
 use crate::engine::spelling::Difference;
 
-/// Asks a coordinator for the job's [`Description`]. The argument is the worker's protocol revision, [`REVISION`]. A
-/// worker of revision 1 sends `()` instead.
+/// Asks a coordinator for the job's [`Description`]. The argument is the worker's [`REVISION`].
 pub(super) const DESCRIBE: Method = Method::urgent("Job.Describe");
 
 /// Sends a [`TaskRequest`]. The [`TaskReply`] may take up to [`PARKED_MAX`].
@@ -29,8 +28,7 @@ pub(super) const AWAIT_END: Method = Method::urgent("Job.AwaitEnd");
 /// requested only at the end of the file.
 pub(super) const READ: Method = Method::bulk("Files.Read");
 
-/// The protocol revision of these messages. A worker can join a job only if its revision supports
-/// the job's `Recipe`.
+/// The protocol revision of these messages. A coordinator of 0.5.0 refuses a worker that sends a lower one.
 pub(super) const REVISION: u32 = 2;
 
 /// The longest time that a coordinator delays its reply to a worker for which it has no task.
@@ -71,24 +69,26 @@ impl Description {
 }
 
 /// Tells a worker which program the tasks of a job run.
+///
+/// A stopped job's log holds a checksum of its encoded recipe, so the order of the variants and fields must not change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Recipe {
     /// A program that is compiled into the worker, as it is into the coordinator.
     Own,
-    /// The built-in index, which lists the files that each word is in.
-    Index,
-    /// These shell commands, without counters or settings. Workers of every release support this
-    /// recipe.
+    /// Unused. It keeps the indexes of the following variants.
+    #[doc(hidden)]
+    Reserved,
+    /// These shell commands, without counters or settings.
     ///
     /// With this recipe, a reducer's input lines are sorted with their line feeds included. A tab sorts before a line
     /// feed, so `k TAB 1` comes before `k`.
     Commands(Commands),
     /// Shell commands with the settings and the counters of Hadoop Streaming.
     Streaming(Streaming),
-    /// The built-in index, over text in a given encoding.
-    IndexOf {
-        /// The name of the encoding, or `auto` to guess it for each file.
+    /// The built-in index, which lists the files that each word is in.
+    Index {
+        /// The name of the [encoding](crate::engine::input::Encoding).
         encoding: String,
         /// Words that differ only in these ways are one word.
         ignored: Vec<Difference>,
@@ -98,17 +98,9 @@ pub enum Recipe {
 }
 
 impl Recipe {
-    /// The first [`REVISION`] that supports this recipe.
-    pub(super) fn revision(&self) -> u32 {
-        match self {
-            Self::Own | Self::Index | Self::Commands(_) => 1,
-            Self::Streaming(_) | Self::IndexOf { .. } => 2,
-        }
-    }
-
     /// Whether workers send a summary with each finished attempt.
     pub(super) fn has_summaries(&self) -> bool {
-        matches!(self, Self::Streaming(_) | Self::IndexOf { .. })
+        matches!(self, Self::Streaming(_) | Self::Index { .. })
     }
 }
 

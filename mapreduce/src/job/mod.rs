@@ -34,22 +34,16 @@ mod transfer;
 mod worker;
 
 pub use bars::bars;
-#[doc(hidden)]
-pub use bars::detailed_bars;
 pub use budget::{TooLittleMemory, make_room};
 pub use json_lines::Intermediate;
 pub use log::{JobLog, LogError};
 pub use message::{Description, Recipe};
 pub use programs::{
     Application, Attached, CommandProgram, Commands, Emit, Failure, FieldRange, Index, Input,
-    KeyFormat, Mapped, Part, Program, Records, Streaming, TakeRecord, Values, Variable, program,
+    KeyFormat, Mapped, Part, Program, Records, Streaming, TakeRecord, Values, Variable,
+    files_used_by, program, surroundings_of,
 };
-#[doc(hidden)]
-pub use programs::{files_used_by, surroundings_of};
 pub use running::{JobError, JobOptions, Output, Reuse, RunningJob};
 pub use state::JobState;
 pub use summary::{Counters, TaskSummary};
 pub use worker::{Files, WorkError, WorkerOptions, work};
-
-/// Another name for [`JobState`].
-pub type Progress = JobState;

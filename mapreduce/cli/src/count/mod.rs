@@ -31,8 +31,8 @@ use super::spelling::SpellingArgs;
 /// key occurs. With --top, the most frequent keys come first.
 ///
 /// A word is a run of letters of any alphabet, with their accents and other marks; upper and lower
-/// case differ. Files may be compressed by gzip, zstd, bzip2 or xz, be in UTF-16 or a legacy
-/// encoding, and have the line ends of any system. The result is UTF-8.
+/// case differ. Files may be compressed by gzip, zstd, bzip2 or xz, and have the line ends of any
+/// system. Text that is not UTF-8 needs a byte-order mark or --encoding. The result is UTF-8.
 #[derive(clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct Args {
@@ -202,7 +202,7 @@ fn count_files(
         on_read: &on_read,
         on_step: &on_step,
     };
-    let counts = count::count_as(files, &args.reading(), &options);
+    let counts = count::count(files, &args.reading(), &options);
     progress.erase();
     Ok(counts?)
 }

@@ -151,7 +151,7 @@ fn hash_file(path: &Path) -> Option<u64> {
 /// The job whose files are in a workspace.
 pub(crate) enum StoppedJob {
     None,
-    /// A job that was stopped by release 0.1.0, which stored the identity as this single hash; see `run::numbered`.
+    /// A job whose identity is stored as this single hash; see `run::numbered`.
     Numbered(u64),
     Known(Identity),
 }

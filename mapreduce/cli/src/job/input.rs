@@ -66,7 +66,7 @@ impl JobInput {
     /// `--no-decompress`.
     pub(crate) fn without_decompression(&self) -> Self {
         let as_stored =
-            |file: &InputFile| InputFile { packing: Compression::Plain, ..file.clone() };
+            |file: &InputFile| InputFile { compression: Compression::Plain, ..file.clone() };
         Self { files: self.files.iter().map(as_stored).collect(), ..*self }
     }
 

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
 use crossbeam_channel::{Receiver, bounded, select};
-use oarlock_mapreduce::job::{JobError, JobState, Output, RunningJob, detailed_bars};
+use oarlock_mapreduce::job::{JobError, JobState, Output, RunningJob, bars};
 use oarlock_mapreduce::timeline;
 use oarlock_sync::threads::Thread;
 
@@ -181,7 +181,7 @@ impl JobRunner<'_> {
         planned: &PlannedJob,
     ) -> anyhow::Result<()> {
         let title = format!("oarlock mr, {}", self.args.files[0].display());
-        let page = timeline::page(&title, &detailed_bars(state, &planned.splits));
+        let page = timeline::page(&title, &bars(state, &planned.splits));
         fs::write(path, page).with_context(|| path.display().to_string())
     }
 

@@ -23,7 +23,7 @@ pub(crate) struct PlannedJob {
     /// The same program for the workers of this process.
     pub(crate) program: Arc<dyn Program>,
     pub(crate) reduces: u32,
-    /// The job's identity, to be stored in the workspace. `None` when resuming a job of release 0.1.0, whose identity
+    /// The job's identity, to be stored in the workspace. `None` when resuming a job whose identity
     /// is already stored as [a number](StoppedJob::Numbered).
     pub(crate) identity: Option<Identity>,
     /// Called after a failure. Returns whether the map command has to change, which invalidates the

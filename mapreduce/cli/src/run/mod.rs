@@ -1,7 +1,7 @@
 //! `oarlock mr run`: a job of shell commands, as Hadoop Streaming runs them.
 //!
 //! - `split` decides which lines one process of the map command reads.
-//! - `numbered` recognises a job that release 0.1.0 has stopped.
+//! - `numbered` recognises a stopped job whose identity is stored as a single number.
 
 mod numbered;
 mod split;
@@ -185,8 +185,8 @@ impl Args {
             surroundings_of(command, here).into_iter().chain(given)
         };
         let map_settings = (&self.map, &self.combine, self.reducers, self.keys(), self.split);
-        // Include `--no-decompress` in the hash only if it is given. The hash then stays the same as in releases that
-        // lack the flag, so a job that they stopped can resume after an upgrade.
+        // Include `--no-decompress` in the hash only if it is given. The stored hashes of stopped jobs have no field
+        // for its absence.
         let map = if self.no_decompress {
             Phase::new(&(map_settings, "no-decompress"), map_files)
         } else {
@@ -230,8 +230,8 @@ impl Args {
         Ok(self.planned(splits, Recipe::Streaming(streaming), program, Some(identity)))
     }
 
-    /// If the `stopped` job was started by release 0.1.0 with the same arguments, plans it exactly as that release did,
-    /// so that it can resume. Otherwise returns `None`.
+    /// If the `stopped` job is a [numbered] one with the same arguments, plans it exactly as it was planned when it
+    /// began, so that it can resume. Otherwise returns `None`.
     ///
     /// The plan must use [`Recipe::Commands`], because the finished map tasks have written their records in that
     /// recipe's format.

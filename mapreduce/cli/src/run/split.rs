@@ -80,7 +80,7 @@ pub(super) fn plan(
 ) -> anyhow::Result<Vec<Split>> {
     let task_bytes = input.task_bytes();
     let is_large = |file: &&InputFile| {
-        file.packing == Compression::Plain && file.bytes.is_some_and(|bytes| bytes > task_bytes)
+        file.compression == Compression::Plain && file.bytes.is_some_and(|bytes| bytes > task_bytes)
     };
     let (large_binary, large): (Vec<_>, Vec<_>) =
         input.files.iter().filter(is_large).partition(|file| binary_files.contains(&file.path));
@@ -172,7 +172,7 @@ pub(super) fn headers(splits: &[Split]) -> anyhow::Result<Vec<(Vec<u8>, Vec<u8>)
 }
 
 fn whole_piece(file: &InputFile) -> Piece {
-    Piece { path: file.path.clone(), start: 0, end: file.bytes, packing: file.packing }
+    Piece { path: file.path.clone(), start: 0, end: file.bytes, compression: file.compression }
 }
 
 /// The first `bytes` of a file's text.

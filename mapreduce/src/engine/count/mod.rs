@@ -12,7 +12,7 @@
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let files = input::expand(&["Cargo.toml".into()])?;
-//! let counts = count::count(&files, &count::Options::default())?;
+//! let counts = count::count(&files, &count::Reading::default(), &count::Options::default())?;
 //! for (word, number) in counts.top(3)? {
 //!     println!("{} {number}", String::from_utf8_lossy(&word));
 //! }
@@ -70,17 +70,8 @@ const LITERAL_PATH: &str = "no JSON record has the array elements that the path 
                             brackets were taken for part of a name; a JSON pointer, as in \
                             `/t[0]`, confirms that";
 
-/// Counts the keys of `files`, and guesses the encoding of those that are not UTF-8.
-pub fn count(files: &[InputFile], options: &Options) -> Result<Counts, Error> {
-    count_as(files, &Reading::default(), options)
-}
-
 /// Counts the keys of `files`, which are read as `reading` says.
-pub fn count_as(
-    files: &[InputFile],
-    reading: &Reading,
-    options: &Options,
-) -> Result<Counts, Error> {
+pub fn count(files: &[InputFile], reading: &Reading, options: &Options) -> Result<Counts, Error> {
     let encoding = reading.encoding;
     let total_bytes: u64 = files.iter().map(|file| file.whole().work()).sum();
     if files.len() > 1 && total_bytes / files.len() as u64 >= CHECKED_FILE_BYTES_MIN {

@@ -1,12 +1,12 @@
 //! Cuts the decoded text of a piece into blocks of whole records.
 
-use std::io::Read as _;
 use std::sync::Arc;
 
 use super::block::{Block, InputProblem, Layout};
 use super::keys::Keys;
 use super::reading::Reading;
 use crate::engine::Error;
+use crate::engine::input::line_ends::LineCounter;
 use crate::engine::input::{Decoded, Encoding, InputFile, Piece, Warning};
 
 /// A piece of an input, with all that is needed to read it again.
@@ -61,7 +61,7 @@ impl BlockReader {
         let mut text = Decoded::open(&file.whole(), encoding)?;
         let mut head = Vec::new();
         let end = text.append(&mut head, 0)?;
-        Ok(text.is_unchanged() && keys.end_at_line_feeds(&head[..end]))
+        Ok(text.may_be_cut() && keys.end_at_line_feeds(&head[..end]))
     }
 
     /// The number of bytes read from the file since the previous call.
@@ -249,28 +249,16 @@ impl Source {
 
     fn line_at(&self, offset: u64) -> Option<usize> {
         self.piece.end?;
-        let mut line_feeds = 0;
-        let mut returns = 0;
-        let mut count_in = |bytes: &[u8]| {
-            line_feeds += memchr::memchr_iter(b'\n', bytes).count();
-            returns += memchr::memchr_iter(b'\r', bytes).count();
-        };
+        let mut lines = LineCounter::before(&self.piece).ok()?;
 
-        let mut buffer = vec![0; 64 << 10];
-        let mut earlier_pieces = std::fs::File::open(&self.piece.path).ok()?.take(self.piece.start);
-        while let read @ 1.. = earlier_pieces.read(&mut buffer).ok()? {
-            count_in(&buffer[..read]);
-        }
-
+        let mut buffer = Vec::new();
         let mut text = Decoded::open(&self.piece, self.encoding).ok()?;
         let mut left = usize::try_from(offset).ok()?;
         while left > 0 && !text.is_exhausted() {
             let length = text.append(&mut buffer, 0).ok()?.min(left);
-            count_in(&buffer[..length]);
+            lines.add(&buffer[..length]);
             left -= length;
         }
-
-        // The file may use either kind of line end, so the larger count is its number of lines.
-        Some(1 + line_feeds.max(returns))
+        Some(lines.current_line())
     }
 }

@@ -3,13 +3,13 @@
 use crate::engine::input::Encoding;
 use crate::engine::spelling::Difference;
 
-/// How the input is read. The default guesses encodings, drops the padding of a table such as
+/// How the input is read. The default reads UTF-8, drops the padding of a table such as
 /// `1, Oslo`, and otherwise counts every key as it is.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "the options are independent of each other")]
 pub struct Reading {
-    /// The encoding of text that is not UTF-8.
+    /// The encoding of files that have no byte-order mark.
     pub encoding: Encoding,
     /// Keys that differ only in these ways are counted as one.
     pub ignored: Vec<Difference>,
@@ -33,6 +33,5 @@ pub struct Reading {
     ///
     /// Its values are counted, with a warning, if no record has the path of
     /// [`Options::keys`](super::Options::keys).
-    #[doc(hidden)]
     pub literal_json_path: Option<Vec<String>>,
 }

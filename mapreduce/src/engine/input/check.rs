@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::compression::Compression;
-use super::content::{self, Format, HEAD_BYTES};
+use super::content::{self, HEAD_BYTES};
 use super::decoded::Decoded;
 use super::encoding::Encoding;
 use super::file::InputFile;
@@ -24,17 +24,7 @@ pub fn check_text(files: &[InputFile], encoding: Encoding) -> Result<(), Error> 
     Ok(())
 }
 
-/// Checks files that are passed to text-processing commands without decoding.
-///
-/// Rejects the same files as [`check_text`], and also UTF-16. Warns about line ends that the
-/// commands are unlikely to handle.
-pub fn check_bytes(files: &[InputFile]) -> Result<Vec<Warning>, Error> {
-    let refuse = |format: Format, file: &InputFile, _: &[u8]| Err(format.refusal(&file.path));
-    Ok(examine(files, refuse)?.warnings)
-}
-
 /// The results of examining the beginning of each input file of a job that runs commands.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct InputReport {
@@ -45,25 +35,10 @@ pub struct InputReport {
     pub warnings: Vec<Warning>,
 }
 
-/// Like [`check_bytes`], but for commands that may read any format, so a binary file only causes a
-/// warning.
-///
-/// A file that begins with a UTF-16 byte-order mark is still rejected, because
-/// [`Piece::open`](super::Piece::open) rejects it.
-#[doc(hidden)]
-pub fn inspect_bytes(files: &[InputFile]) -> Result<InputReport, Error> {
-    examine(files, |format, file, head| {
-        let change = change_of_bytes(file, head);
-        let text =
-            format!("it is {}; the map command gets its bytes in one piece{change}", format.name);
-        Ok(Warning::new(&file.path, text))
-    })
-}
-
 /// Returns a clause for the warning about a binary `file`, which says how the bytes that the map command receives
 /// differ from the stored bytes. It is empty if they are the same. `head` is the start of the file's contents.
 fn change_of_bytes(file: &InputFile, head: &[u8]) -> &'static str {
-    if file.packing != Compression::Plain {
+    if file.compression != Compression::Plain {
         ", decompressed unless you give --no-decompress"
     } else if head.starts_with(UTF_8_MARK) {
         ", but for the first three, which are a byte-order mark of UTF-8"
@@ -72,11 +47,12 @@ fn change_of_bytes(file: &InputFile, head: &[u8]) -> &'static str {
     }
 }
 
-/// Reads the beginning of each file. For a binary file, `on_binary` returns an error or a warning.
-fn examine(
-    files: &[InputFile],
-    on_binary: impl Fn(Format, &InputFile, &[u8]) -> Result<Warning, Error>,
-) -> Result<InputReport, Error> {
+/// Checks files that are passed to commands without decoding. Warns about binary files, and about line ends that
+/// the commands are unlikely to handle.
+///
+/// A file that begins with a UTF-16 byte-order mark is rejected, because [`Piece::open`](super::Piece::open) rejects
+/// it.
+pub fn check_bytes(files: &[InputFile]) -> Result<InputReport, Error> {
     let mut binary_files = BTreeSet::new();
     let mut warnings = Vec::new();
     let mut windows_files = Vec::new();
@@ -96,7 +72,9 @@ fn examine(
             continue;
         }
         if let Some(format) = content::format_without_lines(&head, path) {
-            warnings.push(on_binary(format, file, &head)?);
+            let (name, change) = (format.name, change_of_bytes(file, &head));
+            let text = format!("it is {name}; the map command gets its bytes in one piece{change}");
+            warnings.push(Warning::new(path, text));
             binary_files.insert(path.clone());
             continue;
         }

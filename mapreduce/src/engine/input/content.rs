@@ -1,9 +1,6 @@
-//! Detects from the beginning (the *head*) of a decompressed input whether it is text, UTF-16 text,
-//! or binary.
+//! Detects from the beginning (the *head*) of a decompressed input whether it is text or binary.
 
 use std::path::Path;
-
-use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
 use crate::engine::Error;
 
@@ -32,20 +29,19 @@ const fn format(name: &'static str, hint: &'static str) -> Format {
 
 impl Format {
     /// The error for the input at `path`, which has this format.
-    pub(super) fn refusal(self, path: &Path) -> Error {
-        let hint = self.hint.replace("{}", &shell_word(path));
+    fn refusal(self, path: &Path) -> Error {
+        let name = path.to_string_lossy();
+        let word = shlex::try_quote(&name).expect("the path of a file that was opened has no NUL");
+        let hint = self.hint.replace("{}", &word);
         Error::Unsupported { path: path.to_owned(), why: format!("it is {}; {hint}", self.name) }
     }
 }
 
-/// Binary data without a known signature.
-const BINARY: Format = format("binary data, not text", LEAVE_OUT);
-
-/// UTF-16 without a byte-order mark.
-const UTF_16_LE: Format =
-    format("UTF-16LE", "`iconv -f UTF-16LE -t UTF-8` makes a copy that can be read");
-const UTF_16_BE: Format =
-    format("UTF-16BE", "`iconv -f UTF-16BE -t UTF-8` makes a copy that can be read");
+/// Binary data without a known signature. UTF-16 without a byte-order mark looks the same.
+const BINARY: Format = format(
+    "binary data, or UTF-16 without a byte-order mark",
+    "name only the text files, as in `FOLDER/*.txt`, or give --encoding utf-16le or utf-16be",
+);
 
 /// Formats by their first bytes.
 const FORMATS: &[(&[u8], Format)] = &[
@@ -75,14 +71,10 @@ pub(super) fn refuse_known_format(head: &[u8], path: &Path) -> Result<(), Error>
     known_format(head, path).map_or(Ok(()), |format| Err(format.refusal(path)))
 }
 
-/// Returns the input's format if it cannot be split into lines at the byte `\n`: a known binary format, UTF-16, or
-/// other binary data. Returns `None` for ordinary text.
+/// Returns the input's format if it cannot be split into lines at the byte `\n`: a known binary format, or other
+/// binary data. Returns `None` for ordinary text.
 pub(super) fn format_without_lines(head: &[u8], path: &Path) -> Option<Format> {
-    let utf16 = || {
-        unmarked_utf16(head)
-            .map(|encoding| if encoding == UTF_16LE { UTF_16_LE } else { UTF_16_BE })
-    };
-    known_format(head, path).or_else(utf16).or_else(|| is_binary(head).then_some(BINARY))
+    known_format(head, path).or_else(|| is_binary(head).then_some(BINARY))
 }
 
 fn known_format(head: &[u8], path: &Path) -> Option<Format> {
@@ -133,19 +125,19 @@ fn is_binary(head: &[u8]) -> bool {
     let has_many_controls = controls > 1 && controls * 100 >= inner.len();
 
     if zeros > 0 {
-        has_many_controls || (controls > 0 && !is_utf8(inner)) || is_mostly_scattered_zeros(inner)
+        has_many_controls || (controls > 0 && !is_utf8(inner)) || has_scattered_zeros(inner)
     } else {
         has_many_controls && !is_utf8(inner)
     }
 }
 
-/// Whether `bytes` consist mostly of zeros, in many separate runs. That is typical of a binary array of numbers. A log
+/// Whether `bytes` have zeros in many separate runs. That is typical of a binary array of numbers, and of UTF-16. A log
 /// file can also contain many zeros after a crash, but in one long run.
-fn is_mostly_scattered_zeros(bytes: &[u8]) -> bool {
+fn has_scattered_zeros(bytes: &[u8]) -> bool {
     const RUNS_MIN: usize = 8;
     let zeros = memchr::memchr_iter(0, bytes).count();
     let runs = bytes.windows(2).filter(|pair| pair[0] != 0 && pair[1] == 0).count();
-    zeros * 2 > bytes.len() && runs >= RUNS_MIN
+    runs * 3 > bytes.len() || (zeros * 2 > bytes.len() && runs >= RUNS_MIN)
 }
 
 /// Whether `byte` is a control character that does not normally occur in text.
@@ -159,56 +151,4 @@ fn is_unusual_control(byte: u8) -> bool {
 /// Whether `head` is UTF-8, except perhaps for a last character that the head cuts off.
 fn is_utf8(head: &[u8]) -> bool {
     str::from_utf8(head).err().is_none_or(|error| error.error_len().is_none())
-}
-
-/// Detects UTF-16 that has no byte-order mark. In UTF-16, every ASCII character, such as a blank or a line end, is a
-/// pair of bytes of which one is zero. The zero is always in the same position, which gives the byte order.
-pub(super) fn unmarked_utf16(head: &[u8]) -> Option<&'static Encoding> {
-    let (pairs, odd_byte) = head.as_chunks::<2>();
-    if !odd_byte.is_empty() || memchr::memchr(0, head).is_none() {
-        return None;
-    }
-
-    let is_ascii = |unit: u16| matches!(unit, 0x09 | 0x0a | 0x0d | 0x20..=0x7e);
-    let count_ascii =
-        |unit: fn([u8; 2]) -> u16| pairs.iter().filter(|&&pair| is_ascii(unit(pair))).count();
-    let little = count_ascii(u16::from_le_bytes);
-    let big = count_ascii(u16::from_be_bytes);
-    let (encoding, high_byte) = if little > big { (UTF_16LE, 1) } else { (UTF_16BE, 0) };
-    let ascii = little.max(big);
-
-    // Some characters, such as U+4E00, have their zero on the other side, but they are rare.
-    if ascii == 0 || little.min(big) * 2 > ascii {
-        return None;
-    }
-
-    let (text, _) = encoding.decode_without_bom_handling(head);
-    let text = text.trim_end_matches(char::REPLACEMENT_CHARACTER);
-    let is_garbage =
-        |c: char| c == char::REPLACEMENT_CHARACTER || (c < ' ' && !"\t\n\r\x0c\x1b".contains(c));
-    if text.contains(is_garbage) {
-        return None;
-    }
-
-    // Ordinary 8-bit text with a few zero bytes also decodes as UTF-16 without errors, but it turns into Chinese
-    // characters. So check whether most characters are below U+2000, where the alphabetic scripts are.
-    let in_alphabets = pairs.iter().filter(|pair| pair[high_byte] < 0x20).count();
-    let is_alphabetic = in_alphabets * 2 > pairs.len();
-    let could_be_utf8 = is_utf8(head) && !head.iter().any(|&byte| is_unusual_control(byte));
-
-    let is_utf16 = if text.contains([' ', '\t', '\n', '\r']) {
-        is_alphabetic || !could_be_utf8
-    } else {
-        is_alphabetic && pairs.len() > 1
-    };
-    is_utf16.then_some(encoding)
-}
-
-/// `path` as it is typed in a shell.
-fn shell_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    if text.chars().all(|c| c.is_alphanumeric() || "/._-+".contains(c)) {
-        return text.into_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -27,7 +27,7 @@ pub struct InputFile {
     pub bytes: Option<u64>,
     /// The compression, if the file's length is known. A stream's compression is detected when it
     /// is read.
-    pub packing: Compression,
+    pub compression: Compression,
 }
 
 impl InputFile {
@@ -44,17 +44,17 @@ impl InputFile {
 
         let mut magic = [0; MAGIC_BYTES];
         let length = File::open(path)?.read_at(&mut magic, 0)?;
-        let packing = Compression::of(&magic[..length]);
-        Ok(Self { path: path.to_owned(), bytes: Some(metadata.len()), packing })
+        let compression = Compression::of(&magic[..length]);
+        Ok(Self { path: path.to_owned(), bytes: Some(metadata.len()), compression })
     }
 
     pub(super) fn stream(path: &Path) -> Self {
-        Self { path: path.to_owned(), bytes: None, packing: Compression::Plain }
+        Self { path: path.to_owned(), bytes: None, compression: Compression::Plain }
     }
 
     /// The whole file as one piece.
     pub(in crate::engine) fn whole(&self) -> Piece {
-        Piece { path: self.path.clone(), start: 0, end: self.bytes, packing: self.packing }
+        Piece { path: self.path.clone(), start: 0, end: self.bytes, compression: self.compression }
     }
 }
 
@@ -69,14 +69,14 @@ pub struct Piece {
     /// The offset after the last line. It is `None` for a stream, which is read to its end.
     pub end: Option<u64>,
     /// The compression of the file. A compressed file is always one piece.
-    pub packing: Compression,
+    pub compression: Compression,
 }
 
 impl Piece {
     /// An estimate of the piece's length after decompression.
     pub fn work(&self) -> u64 {
         let bytes = self.end.map_or(0, |end| end - self.start);
-        match self.packing {
+        match self.compression {
             Compression::Plain => bytes,
             _ => bytes.saturating_mul(COMPRESSION_RATIO),
         }

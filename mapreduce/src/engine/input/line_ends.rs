@@ -1,10 +1,48 @@
-//! Finds carriage returns that end a line on their own, as in files from classic Mac OS and in
-//! Excel's "CSV (Macintosh)".
+//! Counts lines, and finds carriage returns that end a line on their own, as in files from classic
+//! Mac OS and in Excel's "CSV (Macintosh)".
 //!
 //! A carriage return is *lone* unless a line feed follows it. Several carriage returns before a
 //! line feed all belong to that line end.
 
+use std::fs::File;
+use std::io::Read as _;
+
+use super::file::Piece;
+use crate::engine::Error;
 use crate::engine::simd::{self, Scan, Vectors};
+
+/// Counts the line ends of a text, so that a message can name a line.
+#[derive(Clone, Copy, Default)]
+pub(in crate::engine) struct LineCounter {
+    line_feeds: usize,
+    returns: usize,
+}
+
+impl LineCounter {
+    /// Counts the lines that precede `piece` in its file.
+    pub(in crate::engine) fn before(piece: &Piece) -> Result<Self, Error> {
+        let failed = |error| Error::Input { path: piece.path.clone(), error };
+        let mut earlier_pieces = File::open(&piece.path).map_err(failed)?.take(piece.start);
+
+        let mut counter = Self::default();
+        let mut buffer = vec![0; 64 << 10];
+        while let read @ 1.. = earlier_pieces.read(&mut buffer).map_err(failed)? {
+            counter.add(&buffer[..read]);
+        }
+        Ok(counter)
+    }
+
+    pub(in crate::engine) fn add(&mut self, text: &[u8]) {
+        self.line_feeds += memchr::memchr_iter(b'\n', text).count();
+        self.returns += memchr::memchr_iter(b'\r', text).count();
+    }
+
+    /// The number of the line in which the text so far ends. The text may use either kind of line end, so the larger
+    /// count decides.
+    pub(in crate::engine) fn current_line(self) -> usize {
+        1 + self.line_feeds.max(self.returns)
+    }
+}
 
 /// Whether `text` has a lone carriage return. One at the very end does not count, because the next
 /// byte may be a line feed.

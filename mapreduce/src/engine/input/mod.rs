@@ -7,7 +7,7 @@
 //! 4. For counting and indexing, `decoded` converts the bytes to UTF-8 (`encoding`).
 //!
 //! `content` tells text from archives and other binary files. [`check_text`] and [`check_bytes`]
-//! refuse those before the work begins.
+//! look for those before the work begins.
 //!
 //! ```
 //! use std::io::BufRead as _;
@@ -41,10 +41,8 @@ mod text;
 mod warning;
 mod zstd;
 
-#[doc(hidden)]
-pub use check::{InputReport, inspect_bytes};
-pub use check::{check_bytes, check_text};
-pub use compression::{Compression, Compression as Packing};
+pub use check::{InputReport, check_bytes, check_text};
+pub use compression::Compression;
 pub(crate) use decoded::Decoded;
 pub use encoding::{Encoding, UnknownEncoding};
 pub use file::{InputFile, Piece, STANDARD_INPUT};

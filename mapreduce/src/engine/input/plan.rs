@@ -51,8 +51,8 @@ impl Planner {
         Self { split_bytes: split_bytes.max(1), encoding: None }
     }
 
-    /// Plans for tasks that decode their input. A file that does not begin as UTF-8 is not split,
-    /// so that all of it is decoded with the same guessed encoding.
+    /// Plans for tasks that decode their input. A file is then not split if its pieces could
+    /// not be decoded separately, as in UTF-16.
     #[must_use]
     pub fn decoding(self, encoding: Encoding) -> Self {
         Self { encoding: Some(encoding), ..self }
@@ -85,9 +85,7 @@ impl Planner {
 
     fn may_cut(&self, file: &InputFile) -> Result<bool, Error> {
         let Some(encoding) = self.encoding else { return Ok(true) };
-        let mut text = Decoded::open(&file.whole(), encoding)?;
-        text.append(&mut Vec::new(), 0)?;
-        Ok(text.is_unchanged())
+        Ok(Decoded::open(&file.whole(), encoding)?.may_be_cut())
     }
 }
 
@@ -101,7 +99,7 @@ pub(in crate::engine) fn cut(
     may_cut: impl FnOnce() -> Result<bool, Error>,
 ) -> Result<Vec<Piece>, Error> {
     let bytes = file.bytes.unwrap_or(0);
-    if bytes <= piece_bytes || file.packing != Compression::Plain || !may_cut()? {
+    if bytes <= piece_bytes || file.compression != Compression::Plain || !may_cut()? {
         return Ok(vec![file.whole()]);
     }
 

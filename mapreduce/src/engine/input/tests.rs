@@ -98,7 +98,7 @@ fn compression_is_detected_from_the_first_bytes() {
     let mut wrong_checksum = frame;
     wrong_checksum[frame.len() - 1] ^= 1;
     let error = read_file(&wrong_checksum).unwrap_err();
-    assert!(matches!(error, Error::Damaged { packing: "zstd", .. }), "{error}");
+    assert!(matches!(error, Error::Damaged { compression: "zstd", .. }), "{error}");
     let stream = read(io::Cursor::new(members), Path::new("-")).unwrap();
     assert_eq!(io::read_to_string(stream).unwrap(), "one\ntwo\n");
 }
@@ -109,7 +109,7 @@ fn compressed_files_that_are_cut_off_or_damaged_are_refused_by_name() {
     let compressed = gzip(&text);
     for end in [5, 11, compressed.len() / 2, compressed.len() - 1] {
         let error = read_file(&compressed[..end]).unwrap_err();
-        assert!(matches!(error, Error::Damaged { packing: "gzip", .. }), "{end}: {error}");
+        assert!(matches!(error, Error::Damaged { compression: "gzip", .. }), "{end}: {error}");
     }
     let mut damaged = compressed.clone();
     damaged[compressed.len() / 2] ^= 1;
@@ -176,7 +176,10 @@ fn an_error_names_the_layer_that_is_cut_off() {
     for (name, compressed) in [("xz", XZ), ("bzip2", &bzip2(b"apple\n")), ("zstd", ZSTD_LONG)] {
         for end in MAGIC_BYTES..compressed.len() {
             let error = read_file(&gzip(&compressed[..end])).unwrap_err();
-            assert!(matches!(error, Error::Damaged { packing, .. } if packing == name), "{error}");
+            assert!(
+                matches!(error, Error::Damaged { compression, .. } if compression == name),
+                "{error}"
+            );
         }
     }
 }
@@ -220,7 +223,7 @@ fn links_are_followed_once_and_skipped_names_are_recorded() {
 /// Guards against a planner that recomputes the size of the current split for every file, which takes quadratic time.
 #[test]
 fn many_small_files_are_planned_in_linear_time() {
-    let file = InputFile { path: "f".into(), bytes: Some(5), packing: Compression::Plain };
+    let file = InputFile { path: "f".into(), bytes: Some(5), compression: Compression::Plain };
     let files = vec![file; 300_000];
 
     // Linear time is some milliseconds here, and quadratic time most of a minute.
@@ -246,11 +249,11 @@ fn files_for_commands_are_checked_after_decompression() {
     let path = folder.path().join("f");
     let check = |bytes: &[u8]| {
         fs::write(&path, gzip(bytes)).unwrap();
-        check_bytes(&[InputFile::at(&path).unwrap()]).map_err(|error| error.to_string())
+        check_bytes(&[InputFile::at(&path).unwrap()]).unwrap().warnings
     };
 
-    assert_eq!(check(b"M\xfcller\r\n"), Ok(Vec::new()));
-    assert!(check(b"a\rb\r").unwrap()[0].text.contains("carriage returns alone"));
-    assert!(check(b"PK\x03\x04").unwrap_err().contains("zip archive"));
-    assert!(check(b"a\0b\0\n\0").unwrap_err().contains("iconv -f UTF-16LE"));
+    assert_eq!(check(b"M\xfcller\r\n"), []);
+    assert!(check(b"a\rb\r")[0].text.contains("carriage returns alone"));
+    assert!(check(b"PK\x03\x04")[0].text.contains("zip archive"));
+    assert!(check(b"a\0b\0\n\0")[0].text.contains("UTF-16"));
 }

@@ -66,7 +66,7 @@ impl Text {
         let taken = Arc::new(AtomicU64::new(0));
         let range = FileRange { file, offset: piece.start, end, taken: taken.clone() };
         let text = Self { taken, ..Self::plain(range, path) };
-        if piece.packing == Compression::Plain { Ok(text) } else { text.decompressed() }
+        if piece.compression == Compression::Plain { Ok(text) } else { text.decompressed() }
     }
 
     fn plain(bytes: impl Read + Send + 'static, path: &Path) -> Self {
@@ -141,7 +141,7 @@ impl Text {
             (Compression::Plain, ErrorKind::UnexpectedEof) => Error::Shrunk { path },
             (Compression::Plain, _) | (_, ErrorKind::OutOfMemory) => Error::Input { path, error },
             (_, ErrorKind::Unsupported) => Error::Unsupported { path, why: error.to_string() },
-            (compression, _) => Error::Damaged { path, packing: compression.name(), error },
+            (compression, _) => Error::Damaged { path, compression: compression.name(), error },
         };
         io::Error::new(kind, explained)
     }

@@ -1,4 +1,4 @@
-//! Warnings about guesses that were made about an input, or about input that may have been misread.
+//! Warnings about input that may have been misread.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

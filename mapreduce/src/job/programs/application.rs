@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::program::{Failure, Mapped, Part, Program, Records, TakeRecord};
 use crate::engine::input::Text;
+use crate::job::summary::TaskSummary;
 
 /// The map and reduce functions of a job. Keys and values are bytes.
 ///
@@ -134,7 +135,7 @@ impl Lookahead {
 }
 
 /// Calls `f` once for each key of `records`, with the values of that key.
-fn for_each_key(
+pub(super) fn for_each_key(
     records: Records,
     mut f: impl FnMut(&[u8], &mut Values<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
@@ -156,21 +157,34 @@ fn for_each_key(
 struct ApplicationProgram<A>(A);
 
 impl<A: Application> Program for ApplicationProgram<A> {
-    fn map(&self, part: &Part<'_>, out: &mut Mapped) -> Result<(), Failure> {
-        let mut input = Input { name: part.name, text: part.open()? };
-        let mut add = |key: &[u8], value: &[u8]| out.add(fnv1a(key).into(), key, value);
-        let mut emit = Emit::new(&mut add);
+    fn map(
+        &self,
+        parts: &[Part<'_>],
+        out: &mut Mapped,
+        _: &mut TaskSummary,
+    ) -> Result<(), Failure> {
+        for part in parts {
+            let mut input = Input { name: part.name, text: part.open()? };
+            let mut add = |key: &[u8], value: &[u8]| out.add(fnv1a(key).into(), key, value);
+            let mut emit = Emit::new(&mut add);
 
-        let mapped = self.0.map(&mut input, &mut emit);
-        mapped.map_err(|error| Failure(format!("{}: {error}", part.name.display())))?;
-        Ok(emit.result?)
+            let mapped = self.0.map(&mut input, &mut emit);
+            mapped.map_err(|error| Failure(format!("{}: {error}", part.name.display())))?;
+            emit.result?;
+        }
+        Ok(())
     }
 
     fn combines(&self) -> bool {
         self.0.combines()
     }
 
-    fn combine(&self, records: Records, out: &mut TakeRecord<'_>) -> Result<(), Failure> {
+    fn combine(
+        &self,
+        records: Records,
+        out: &mut TakeRecord<'_>,
+        _: &mut TaskSummary,
+    ) -> Result<(), Failure> {
         for_each_key(records, |key, values| {
             let mut emit = Emit::new(out);
             self.0.combine(key, values, &mut emit);
@@ -179,7 +193,13 @@ impl<A: Application> Program for ApplicationProgram<A> {
         Ok(())
     }
 
-    fn reduce(&self, records: Records, _: bool, out: &mut dyn Write) -> Result<(), Failure> {
+    fn reduce(
+        &self,
+        records: Records,
+        _: bool,
+        out: &mut dyn Write,
+        _: &mut TaskSummary,
+    ) -> Result<(), Failure> {
         let separator = self.0.separator().as_bytes();
         let mut write_line = |key: &[u8], value: &[u8]| {
             [key, separator, value, b"\n"].iter().try_for_each(|bytes| out.write_all(bytes))

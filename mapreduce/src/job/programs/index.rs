@@ -1,14 +1,15 @@
 //! The built-in inverted index: for each word, the files that contain it.
 
 use std::collections::{BTreeSet, HashSet};
-use std::io::{self, BufRead as _, Write};
+use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::application::{Application, Emit, Input, Values};
-use super::{Failure, Mapped, Part, Program, Records, program};
+use super::application::for_each_key;
+use super::{Failure, Mapped, Part, Program, Records};
+use crate::engine::Error;
 use crate::engine::count::words;
 use crate::engine::input::{Decoded, Encoding, Warning};
 use crate::engine::spelling::{Difference, KeySample, fold};
@@ -31,8 +32,6 @@ const WARNED_FILES_MAX: usize = 3;
 
 /// Lists the files that each word is in, separated by tabs. Words are those of
 /// [`Keys::Words`](crate::engine::count::Keys::Words).
-///
-/// As an [`Application`] it reads UTF-8. [`Index::program`] reads other encodings, too.
 pub struct Index;
 
 impl Index {
@@ -40,70 +39,19 @@ impl Index {
     /// differ only in the `ignored` ways count as the same word. Divide the input for this program with
     /// [`Planner::decoding`](crate::engine::input::Planner::decoding).
     ///
-    /// Guessed encodings are logged as warnings with the target `JOB`. So are words that differ
-    /// only in their Unicode form, unless `is_exact` is set.
+    /// Words that differ only in their Unicode form are logged as warnings with the target `JOB`,
+    /// unless `is_exact` is set.
     pub fn program(
         encoding: Encoding,
         ignored: Vec<Difference>,
         is_exact: bool,
     ) -> Arc<dyn Program> {
-        Arc::new(DecodingIndex { encoding, ignored, is_exact, logged: Mutex::default() })
+        Arc::new(IndexProgram { encoding, ignored, is_exact, logged: Mutex::default() })
     }
 }
 
-impl Application for Index {
-    fn map(&self, input: &mut Input<'_>, emit: &mut Emit<'_>) -> io::Result<()> {
-        let file = input.name().as_os_str().as_bytes().to_vec();
-        let mut words = NewWords::new(SEEN_WORDS_MAX);
-        let mut line = Vec::new();
-
-        while input.read_until(b'\n', &mut line)? > 0 {
-            words.each(&line, |word| {
-                emit.pair(word, &file);
-                Ok(())
-            })?;
-            line.clear();
-        }
-        Ok(())
-    }
-
-    fn reduce(&self, word: &[u8], files: &mut Values<'_>, emit: &mut Emit<'_>) {
-        // A large file is mapped in parts, and each part may emit the word.
-        let mut files: Vec<_> = files.collect();
-        files.dedup();
-        emit.pair(word, files.join(&b'\t'));
-    }
-
-    fn separator(&self) -> &'static str {
-        "\t"
-    }
-}
-
-/// [`Index`], whose reduce function also takes a sample of the words.
-struct SampledIndex(Arc<Mutex<KeySample>>);
-
-impl Application for SampledIndex {
-    fn map(&self, input: &mut Input<'_>, emit: &mut Emit<'_>) -> io::Result<()> {
-        Index.map(input, emit)
-    }
-
-    fn reduce(&self, word: &[u8], files: &mut Values<'_>, emit: &mut Emit<'_>) {
-        let mut sample = self.0.lock();
-        let words_max = if word.is_ascii() { SAMPLED_WORDS } else { 2 * SAMPLED_WORDS };
-        if sample.len() < words_max {
-            sample.add(word);
-        }
-        drop(sample);
-        Index.reduce(word, files, emit);
-    }
-
-    fn separator(&self) -> &'static str {
-        Index.separator()
-    }
-}
-
-/// [`Index`] with a decoder in front of its map function.
-struct DecodingIndex {
+/// The program of [`Index`].
+struct IndexProgram {
     encoding: Encoding,
     ignored: Vec<Difference>,
     is_exact: bool,
@@ -112,21 +60,8 @@ struct DecodingIndex {
     logged: Mutex<BTreeSet<Warning>>,
 }
 
-impl Program for DecodingIndex {
-    fn map(&self, part: &Part<'_>, out: &mut Mapped) -> Result<(), Failure> {
-        self.map_part(part, out, &mut TaskSummary::default())
-    }
-
-    fn reduce(
-        &self,
-        records: Records,
-        is_last_try: bool,
-        out: &mut dyn Write,
-    ) -> Result<(), Failure> {
-        program(Index).reduce(records, is_last_try, out)
-    }
-
-    fn map_task(
+impl Program for IndexProgram {
+    fn map(
         &self,
         parts: &[Part<'_>],
         out: &mut Mapped,
@@ -135,26 +70,34 @@ impl Program for DecodingIndex {
         parts.iter().try_for_each(|part| self.map_part(part, out, summary))
     }
 
-    fn reduce_task(
+    fn reduce(
         &self,
         records: Records,
-        is_last_try: bool,
+        _is_last_try: bool,
         out: &mut dyn Write,
         summary: &mut TaskSummary,
     ) -> Result<(), Failure> {
-        if self.is_exact {
-            return self.reduce(records, is_last_try, out);
-        }
+        let mut sample = KeySample::new(&[Difference::Form]);
+        for_each_key(records, |word, files| {
+            let words_max = if word.is_ascii() { SAMPLED_WORDS } else { 2 * SAMPLED_WORDS };
+            if !self.is_exact && sample.len() < words_max {
+                sample.add(word);
+            }
 
-        let sample = Arc::new(Mutex::new(KeySample::new(&[Difference::Form])));
-        program(SampledIndex(Arc::clone(&sample))).reduce(records, is_last_try, out)?;
-        let sample = Arc::into_inner(sample).expect("the reducer is dropped").into_inner();
+            // A large file is mapped in parts, and each part may emit the word.
+            let mut files: Vec<_> = files.collect();
+            files.dedup();
+            [word, b"\t", &files.join(&b'\t'), b"\n"]
+                .iter()
+                .try_for_each(|bytes| out.write_all(bytes))
+        })?;
+
         sample.into_warnings().iter().for_each(|warning| summary.warn(warning));
         Ok(())
     }
 }
 
-impl DecodingIndex {
+impl IndexProgram {
     fn map_part(
         &self,
         part: &Part<'_>,
@@ -169,7 +112,8 @@ impl DecodingIndex {
 
         while !text.is_exhausted() {
             let chunk_start = filled;
-            filled = text.append(&mut buffer, chunk_start)?;
+            filled =
+                text.append(&mut buffer, chunk_start).map_err(|error| in_original(error, part))?;
 
             // The last word may continue in the next chunk.
             let end = if text.is_exhausted() {
@@ -206,6 +150,20 @@ impl DecodingIndex {
             summary.warn(&format!("{warning} (further files of this kind are not named)"));
         }
     }
+}
+
+/// Makes `error` name the user's file if the worker has read a fetched copy of `part`. The copy lacks the earlier parts
+/// of the file, so its lines are counted from the start of the part.
+fn in_original(mut error: Error, part: &Part<'_>) -> Error {
+    if let Error::Record { path, place, .. } = &mut error
+        && path != part.name
+    {
+        part.name.clone_into(path);
+        if part.piece.start > 0 {
+            *place = format!("{place} from byte {}", part.piece.start);
+        }
+    }
+    error
 }
 
 /// Finds the words of a file, and skips those that it has seen recently.

@@ -1,7 +1,8 @@
 //! The programs that the tasks of a job run.
 //!
 //! - `program`: the trait that workers call.
-//! - `application`: map and reduce functions in Rust; `index` is a built-in one.
+//! - `application`: map and reduce functions in Rust.
+//! - `index`: the built-in inverted index.
 //! - `commands`: map and reduce as shell commands.
 
 mod application;

@@ -12,11 +12,15 @@ use crate::job::summary::TaskSummary;
 
 /// The code that the tasks of a job run.
 ///
-/// A program only has to implement [`map`](Self::map) and [`reduce`](Self::reduce). Workers call the methods whose
-/// names end in `_task`, which by default forward to the plain methods. Override those to report counters and messages.
+/// A program reports counters and messages through the `summary` of its task.
 pub trait Program: Send + Sync + 'static {
-    /// Turns a part of the input into records.
-    fn map(&self, part: &Part<'_>, out: &mut Mapped) -> Result<(), Failure>;
+    /// Turns the parts of the input of one map task into records.
+    fn map(
+        &self,
+        parts: &[Part<'_>],
+        out: &mut Mapped,
+        summary: &mut TaskSummary,
+    ) -> Result<(), Failure>;
 
     /// Whether the program has a combiner. Default: no.
     fn combines(&self) -> bool {
@@ -25,8 +29,12 @@ pub trait Program: Send + Sync + 'static {
 
     /// The combiner: pre-aggregates the sorted records that one map task has produced for one
     /// reduce task. The result must also be sorted.
-    fn combine(&self, records: Records, out: &mut TakeRecord<'_>) -> Result<(), Failure> {
-        let _ = (records, out);
+    fn combine(
+        &self,
+        _records: Records,
+        _out: &mut TakeRecord<'_>,
+        _summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
         Ok(())
     }
 
@@ -39,38 +47,8 @@ pub trait Program: Send + Sync + 'static {
         records: Records,
         is_last_try: bool,
         out: &mut dyn Write,
+        summary: &mut TaskSummary,
     ) -> Result<(), Failure>;
-
-    /// Maps all parts of one task. Default: calls [`map`](Self::map) for each of them.
-    fn map_task(
-        &self,
-        parts: &[Part<'_>],
-        out: &mut Mapped,
-        _summary: &mut TaskSummary,
-    ) -> Result<(), Failure> {
-        parts.iter().try_for_each(|part| self.map(part, out))
-    }
-
-    /// [`combine`](Self::combine), with the summary of the map task.
-    fn combine_task(
-        &self,
-        records: Records,
-        out: &mut TakeRecord<'_>,
-        _summary: &mut TaskSummary,
-    ) -> Result<(), Failure> {
-        self.combine(records, out)
-    }
-
-    /// [`reduce`](Self::reduce), with the summary of the reduce task.
-    fn reduce_task(
-        &self,
-        records: Records,
-        is_last_try: bool,
-        out: &mut dyn Write,
-        _summary: &mut TaskSummary,
-    ) -> Result<(), Failure> {
-        self.reduce(records, is_last_try, out)
-    }
 
     /// Writes the output of a [`Streaming`](crate::job::Streaming) job whose map tasks produced no records at all. It
     /// runs as the first reduce task, so that a reducer such as `wc -l` can still print its 0. Default: writes nothing.

@@ -27,8 +27,6 @@ use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
 pub use events::{End, Event, Order};
-/// Another name for [`AttemptState`].
-pub use task::AttemptState as Outcome;
 pub use task::{Attempt, AttemptState, Millis, Task, TaskId, WorkerId};
 
 /// A task is slow once it has run this many times the mean duration of the finished tasks in its

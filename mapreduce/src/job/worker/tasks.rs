@@ -108,7 +108,7 @@ impl TaskRunner {
 
         let sorter = Sorter::new(self.folder.path(), budget.sort_bytes);
         let mut mapped = Mapped::new(map, sorter, self.reduces, budget);
-        self.program.map_task(&parts, &mut mapped, summary)?;
+        self.program.map(&parts, &mut mapped, summary)?;
         summary.records = mapped.records;
 
         let name = |reduce| FileName::Intermediate { map, attempt, reduce };
@@ -157,7 +157,7 @@ impl TaskRunner {
     ) -> Result<PartialFile, Failure> {
         let records = merge(vec![run.read_back()?])?;
         let mut combined = RunWriter::new(self.folder.create(name)?)?;
-        self.program.combine_task(records, &mut |key, value| combined.add(key, value), summary)?;
+        self.program.combine(records, &mut |key, value| combined.add(key, value), summary)?;
         Ok(combined.finish()?)
     }
 
@@ -208,7 +208,7 @@ impl TaskRunner {
 
         let records = merge(runs)?;
         self.write_output(FileName::Output { reduce, attempt }, |output| {
-            self.program.reduce_task(records, is_last_try, output, summary)
+            self.program.reduce(records, is_last_try, output, summary)
         })
     }
 

@@ -1,7 +1,6 @@
 //! Text that is not UTF-8, and files that are not text.
 
 use super::*;
-use crate::engine::input::Encoding;
 
 fn encoded(text: &str, label: &str) -> Vec<u8> {
     match label {
@@ -12,29 +11,51 @@ fn encoded(text: &str, label: &str) -> Vec<u8> {
 }
 
 #[test]
-fn encodings_are_guessed_and_the_guess_is_reported() {
+fn a_named_encoding_decodes_every_line() {
     for (label, line) in [
-        ("windows-1252", "Müller"),
-        ("windows-1252", "São João, £5, 20 °C, naïve, año"),
-        ("windows-1252", "„groß“ – it’s 5 €"),
-        ("windows-1250", "Zażółć gęślą jaźń, Łódź i Świnoujście"),
-        ("windows-1250", "Příliš žluťoučký kůň úpěl ďábelské ódy"),
-        ("windows-1251", "Лодка плывёт по реке"),
-        ("KOI8-U", "Лодка плывёт по реке, и весла скрипят"),
-        ("windows-1253", "Η βάρκα πλέει στο ποτάμι"),
-        ("Shift_JIS", "舟は川を下っていきます"),
-        ("GBK", "小船沿着河流慢慢地向前行驶"),
-        ("EUC-KR", "배가 강을 따라 내려갑니다"),
-        ("macintosh", "Müller, Köln, café"),
-        ("windows-1254", "İstanbul ağaç şeker"),
-        ("UTF-16BE", "हिन्दी भाषा"),
-        ("UTF-16LE", "Привет"),
-        ("UTF-16LE", "row your boat"),
-        ("UTF-16BE", "Лодка плывёт по реке"),
+        ("windows-1252", "„groß“–5€"),
+        ("macintosh", "Köln"),
+        ("ISO-2022-JP", "舟は川を下る"),
+        ("UTF-16BE", "हिन्दी"),
+        ("UTF-16LE", "row"),
+        // The bytes of these two are also valid UTF-8.
+        ("GBK", "女"),
+        ("windows-1252", "Ã©"),
     ] {
-        let text = encoded(&format!("{line}\r\n"), label);
-        check_warned(Keys::Lines, &text, &format!("{line}\t1"), &format!("as {label}, which"));
-        assert!(check_counts(Keys::Lines, &text, label, &format!("{line}\t1")).is_empty());
+        let text = encoded(&format!("{line}\r\n{line}"), label);
+        assert!(check_counts(Keys::Lines, &text, label, &format!("{line}\t2")).is_empty());
+    }
+}
+
+#[test]
+fn invalid_bytes_are_an_error_that_names_the_file_the_line_and_the_option() {
+    let in_second_piece = [&b"abcdefg\r\n".repeat(1_000_000)[..], b"M\xfcller\n"].concat();
+    for (label, text, expected) in [
+        ("auto", &b"M\xc3\xbcller\nM\xfcller\n"[..], "line 2: the text is not valid UTF-8"),
+        ("auto", b"a\rb\rcut \xd0", "line 3: the text is not valid UTF-8"),
+        ("auto", &in_second_piece, "line 1000001: the text is not valid UTF-8"),
+        ("auto", b"\xff\xfea\0\n\0b", "line 2: the text is not valid UTF-16LE"),
+        ("latin1", b"\xef\xbb\xbfM\xfcller", "line 1: the text is not valid UTF-8"),
+        ("gbk", b"\xc5\xae\n\xc5\n", "line 2: the text is not valid GBK"),
+    ] {
+        let error = count_texts(&[text], label, &options(Keys::Lines)).unwrap_err();
+        assert!(error.contains(&format!("0000, {expected}")), "{error}");
+        assert!(error.contains("--encoding"), "{error}");
+    }
+}
+
+#[test]
+fn naming_utf8_passes_invalid_bytes_unchanged() {
+    assert_eq!(counted(&[b"M\xfcller"], &options(Keys::Lines)).unwrap(), b"M\xfcller\t1\n");
+}
+
+#[test]
+fn utf16_without_a_byte_order_mark_needs_the_option() {
+    for label in ["UTF-16LE", "UTF-16BE"] {
+        for line in ["row\n", "row your boat", "Лодка плывёт\n", "小船沿着河流\n", "नाव गंगा में है\n"]
+        {
+            check_refused(Keys::Words, encoded(line, label), "--encoding");
+        }
     }
 }
 
@@ -46,15 +67,17 @@ fn a_byte_order_mark_overrides_the_encoding_option() {
         check(keys(), &text, "😀\t1");
         check_counts(keys(), &text, "koi8-r", "😀\t1");
     }
-    check_warned(Keys::Lines, b"\xff\xfea\0b", "a\u{fffd}\t1", "not valid UTF-16LE");
 }
 
 #[test]
 fn characters_survive_the_borders_between_chunks() {
-    for (label, word) in [("UTF-16LE", "a𝒳"), ("Shift_JIS", "表示"), ("UTF-8", "añ𝒳")] {
+    for (label, word) in
+        [("UTF-16LE", "a𝒳"), ("Shift_JIS", "表示"), ("ISO-2022-JP", "表示"), ("UTF-8", "añ𝒳")]
+    {
         let text = encoded(&format!("{word} ").repeat(60_000), label);
         check_counts(Keys::Words, &text, label, &format!("{word}\t60000"));
     }
+    check(Keys::Words, "añ𝒳 ".repeat(60_001), "añ𝒳\t60001");
 }
 
 #[test]
@@ -62,35 +85,22 @@ fn a_large_file_is_cut_only_if_its_pieces_can_be_read_alone() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("f");
     let json = Keys::Json { path: vec!["a".to_owned()] };
-    for (keys, text, may_cut) in [
-        (Keys::Words, "é\n".as_bytes(), true),
-        (Keys::Words, b"\xff\xfea\0\n\0", false),
-        (Keys::Words, b"M\xfcller\n", false),
-        (Keys::Lines, b"a\rb\r", false),
-        (json.clone(), b"{}\n{}\n", true),
-        (json, b"[\n{},\n{}\n]", false),
+    for (keys, label, text, may_cut) in [
+        (Keys::Words, "auto", "\u{feff}é\n".as_bytes(), true),
+        (Keys::Words, "gbk", b"\xc5\xae\n", true),
+        (Keys::Words, "gbk", "\u{feff}é\n".as_bytes(), false),
+        (Keys::Words, "auto", b"\xff\xfea\0\n\0", false),
+        (Keys::Words, "utf-16le", b"a\0\n\0", false),
+        (Keys::Words, "iso-2022-jp", b"a\n", false),
+        (Keys::Lines, "auto", b"a\rb\r", false),
+        (json.clone(), "auto", b"{}\n{}\n", true),
+        (json, "auto", b"[\n{},\n{}\n]", false),
     ] {
         fs::write(&path, text).unwrap();
         let file = InputFile::at(&path).unwrap();
-        let found = BlockReader::may_cut(&file, &keys, Encoding::default()).unwrap();
-        assert_eq!(found, may_cut, "{}", text.escape_ascii());
+        let found = BlockReader::may_cut(&file, &keys, label.parse().unwrap()).unwrap();
+        assert_eq!(found, may_cut, "{label}: {}", text.escape_ascii());
     }
-}
-
-#[test]
-fn a_legacy_encoding_is_noticed_after_any_amount_of_ascii() {
-    let text = [&b"a\n".repeat(200_000)[..], b"M\xfcller\n"].concat();
-    check_warned(Keys::Words, text, "Müller\t1 a\t200000", "windows-1252");
-}
-
-#[test]
-fn lines_of_utf8_stay_as_they_are_among_other_lines() {
-    check_warned(Keys::Words, b"M\xc3\xbcller\nM\xfcller\n", "Müller\t2", "windows-1252");
-    check_warned(Keys::Words, b"\xd0\xb4\xd0\xb0 \xd0\n", "да\t1", "UTF-8 with some invalid bytes");
-
-    let warnings = check_counts(Keys::Words, "Müller".as_bytes(), "latin1", "Müller\t1");
-    assert!(warnings[0].contains("valid UTF-8"), "{warnings:?}");
-    assert!(check_counts(Keys::Words, b"M\xfcller", "utf-8", "M\t1 ller\t1").is_empty());
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn count_texts(
     let files = input::expand(&[folder.path().to_owned()]).unwrap();
 
     let reading = Reading { encoding: encoding.parse().unwrap(), ..Reading::default() };
-    let counts = count_as(&files, &reading, options);
+    let counts = count(&files, &reading, options);
     let counts = counts.map_err(|error| error.to_string())?;
     let mut lines = Vec::new();
     counts.write(&mut lines).unwrap();
@@ -184,7 +184,7 @@ fn keys_that_do_not_fit_into_memory_are_merged_from_files() {
     let path = folder.path().join("lines");
     fs::write(&path, &text).unwrap();
     let options = Options { folder: folder.path().to_owned(), ..options };
-    let counts = count(&input::expand(&[path]).unwrap(), &options).unwrap();
+    let counts = count(&input::expand(&[path]).unwrap(), &Reading::default(), &options).unwrap();
     let in_files = counts.runs.iter().filter(|run| matches!(run, Run::File(_))).count();
     assert!(in_files > 2 && in_files == counts.runs.len(), "{in_files} of {}", counts.runs.len());
     let mut found = Vec::new();
@@ -269,7 +269,8 @@ fn a_record_too_large_for_the_memory_budget_is_refused_and_a_larger_budget_accep
 
 #[test]
 fn pipes_are_read_once_and_their_errors_name_the_byte() {
-    let file = InputFile { path: "/dev/null".into(), bytes: None, packing: input::Packing::Plain };
-    assert_eq!(count(&[file], &Options::default()).unwrap().total, 0);
+    let file =
+        InputFile { path: "/dev/null".into(), bytes: None, compression: input::Compression::Plain };
+    assert_eq!(count(&[file], &Reading::default(), &Options::default()).unwrap().total, 0);
     assert!(input::expand(&[Path::new("/dev/null").to_owned()]).unwrap()[0].bytes.is_none());
 }

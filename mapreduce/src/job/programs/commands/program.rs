@@ -198,32 +198,15 @@ impl CommandProgram {
 }
 
 impl Program for CommandProgram {
-    fn map(&self, part: &Part<'_>, out: &mut Mapped) -> Result<(), Failure> {
-        self.map_task(std::slice::from_ref(part), out, &mut TaskSummary::default())
-    }
-
     fn combines(&self) -> bool {
         self.combine.is_some()
-    }
-
-    fn combine(&self, records: Records, out: &mut TakeRecord<'_>) -> Result<(), Failure> {
-        self.combine_task(records, out, &mut TaskSummary::default())
-    }
-
-    fn reduce(
-        &self,
-        records: Records,
-        is_last_try: bool,
-        out: &mut dyn Write,
-    ) -> Result<(), Failure> {
-        self.reduce_task(records, is_last_try, out, &mut TaskSummary::default())
     }
 
     fn stop(&self) {
         self.groups.stop();
     }
 
-    fn map_task(
+    fn map(
         &self,
         parts: &[Part<'_>],
         out: &mut Mapped,
@@ -235,7 +218,7 @@ impl Program for CommandProgram {
         processes.try_for_each(|parts| self.map_in_one_process(parts, out, summary))
     }
 
-    fn combine_task(
+    fn combine(
         &self,
         records: Records,
         out: &mut TakeRecord<'_>,
@@ -267,7 +250,7 @@ impl Program for CommandProgram {
         Ok(())
     }
 
-    fn reduce_task(
+    fn reduce(
         &self,
         records: Records,
         is_last_try: bool,

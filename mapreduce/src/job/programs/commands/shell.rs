@@ -74,12 +74,10 @@ impl Script {
     }
 }
 
-/// Quotes `text` as one word, unless the shell takes it as it is.
-pub(super) fn quote(text: &str) -> String {
-    if text.chars().all(|c| c.is_alphanumeric() || "/._-=".contains(c)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
+/// Quotes `text` as one word. Each `=` stays unquoted, so that an assignment such as `NAME=FILE` remains one.
+pub(super) fn quote(text: &str) -> Result<String, shlex::QuoteError> {
+    let parts: Result<Vec<_>, _> = text.split('=').map(shlex::try_quote).collect();
+    Ok(parts?.join("="))
 }
 
 struct Token {
