@@ -62,10 +62,7 @@ pub struct Args {
     pub(super) ping: bool,
     /// The protocol of the nodes under test.
     #[arg(long, value_enum, default_value_t = ProtocolKind::Redis)]
-    protocol: ProtocolKind,
-    /// Another name for --protocol.
-    #[arg(long, value_enum, default_value_t = ProtocolKind::Redis, conflicts_with = "protocol")]
-    speak: ProtocolKind,
+    pub(super) protocol: ProtocolKind,
     /// The seed for the random choice of keys and of reads or writes.
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
@@ -88,13 +85,6 @@ pub struct Args {
     pub(super) keep: bool,
     #[command(flatten)]
     access: Access,
-}
-
-impl Args {
-    /// The protocol that `--protocol` or `--speak` names. At most one of them is given.
-    pub(super) fn protocol(&self) -> ProtocolKind {
-        if matches!(self.speak, ProtocolKind::Redis) { self.protocol } else { self.speak }
-    }
 }
 
 /// The settings of a run, with host names resolved and numbers checked.
@@ -154,23 +144,23 @@ pub(super) fn config(args: &Args) -> anyhow::Result<RunConfig> {
         }
     };
     ensure!(
-        !args.ping || args.protocol().supports_ping(),
+        !args.ping || args.protocol.supports_ping(),
         "--ping is available only with --protocol redis or zookeeper"
     );
-    if let Some(bytes) = args.protocol().value_bytes_max() {
+    if let Some(bytes) = args.protocol.value_bytes_max() {
         ensure!(
             args.value_bytes <= bytes as u64,
             "--value-bytes: this protocol allows at most {bytes}"
         );
     }
     ensure!(
-        args.pipeline == 1 || args.protocol().supports_pipelining(),
+        args.pipeline == 1 || args.protocol.supports_pipelining(),
         "--pipeline is available only with --protocol redis"
     );
 
     let connector = args.access.connector()?;
     ensure!(
-        connector.is_plain() || args.protocol() == ProtocolKind::Redis,
+        connector.is_plain() || args.protocol == ProtocolKind::Redis,
         "TLS and passwords are available only with --protocol redis"
     );
 
@@ -182,7 +172,7 @@ pub(super) fn config(args: &Args) -> anyhow::Result<RunConfig> {
         warmup: seconds("warmup", args.warmup, 0.0)?,
         measured: seconds("seconds", args.seconds, 0.01)?,
         interval,
-        protocol: args.protocol(),
+        protocol: args.protocol,
         keeps: args.keep || args.ping,
     })
 }

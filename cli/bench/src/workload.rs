@@ -53,7 +53,7 @@ impl Workload {
             random: fastrand::Rng::with_seed(args.seed),
             reads: args.reads,
             pings: args.ping,
-            creates_first: args.protocol().creates_first(),
+            creates_first: args.protocol.creates_first(),
             keys,
             value_bytes: usize::try_from(args.value_bytes).expect("bounded"),
             cumulative,
