@@ -13,14 +13,6 @@ pub(crate) struct Part {
     letter: Option<u8>,
 }
 
-impl Part {
-    /// Whether this part is 6A, 6B or 6C. A student's crate that an older version of Oarlock
-    /// created lacks those parts.
-    pub(crate) fn is_of_lab_6(self) -> bool {
-        self.lab == 6
-    }
-}
-
 impl FromStr for Part {
     type Err = ();
 
@@ -85,7 +77,7 @@ impl Test {
         let wanted = wanted.to_ascii_lowercase();
         // The name of the course's Go test, in lower case.
         let original = format!("test{}", self.short().replace('_', ""));
-        let is_of_lab_6 = self.part().is_some_and(Part::is_of_lab_6);
+        let is_of_lab_6 = self.part().is_some_and(|part| part.lab == 6);
         self.name.to_ascii_lowercase().contains(&wanted)
             || original.contains(&wanted)
             || (is_of_lab_6 && original.replace('6', "4") == wanted)

@@ -105,20 +105,6 @@ fn only_the_sources_of_a_submission_count() {
 }
 
 #[test]
-fn a_submission_without_lab_6_is_built_without_its_tests() {
-    let playground = Playground::new();
-    let tests = || fs::read_to_string(playground.path("fake/crate/tests/labs.rs")).unwrap();
-    let output = playground.grade("right", "2C 7\n6A 3", &["--seeds", "5..5"]);
-    check_has(&stdout(&output), &["7 of 10 points"]);
-    assert!(!tests().contains("rsm_tests!"));
-
-    fs::create_dir(playground.path("alice/src/rsmkv")).unwrap();
-    fs::remove_dir_all(playground.path("fake/crate")).unwrap();
-    playground.grade("right", "2C 7", &["--seeds", "5..5"]);
-    assert!(tests().contains("rsm_tests!"));
-}
-
-#[test]
 fn a_later_submission_gets_unchanged_suites_and_no_source_of_an_earlier_one() {
     let playground = Playground::new();
     fs::create_dir_all(playground.path("alice/src")).unwrap();

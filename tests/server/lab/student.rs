@@ -61,17 +61,6 @@ fn a_students_work_is_never_overwritten() {
 }
 
 #[test]
-fn a_crate_without_lab_6_gets_answers_that_do_not_need_it() {
-    let dir = new_crate();
-    let dir = dir.path();
-    fs::remove_file(dir.join("suites/lab/src/rsm.rs")).unwrap();
-    check_refused(lab(dir, "answer 6A"), "no suites for 6A");
-
-    assert!(lab(dir, "answer 4A").status.success());
-    assert!(!fs::read_to_string(dir.join("answers/rsm/mod.rs")).unwrap().contains("lab_6"));
-}
-
-#[test]
 fn requests_that_a_students_crate_does_not_support_are_refused() {
     let dir = new_crate();
     check_refused(lab(dir.path(), "run 2A --raft toy"), "leave out --raft");

@@ -44,11 +44,6 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let root =
         files::current_crate().context("run this in a crate that `oarlock lab new` wrote")?;
 
-    ensure!(
-        has_lab_6(&root) || !part.starts_with('6'),
-        "this crate has no suites for {part}; write a new one with `oarlock lab new`"
-    );
-
     let folder = format!("answers/{module}");
     ensure!(
         root.join(&folder).symlink_metadata().is_err(),
@@ -73,20 +68,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether the test suites in the student's crate define the traits of lab 6. A crate that an older
-/// version of Oarlock created lacks them.
-fn has_lab_6(root: &Path) -> bool {
-    root.join("suites/lab/src/rsm.rs").exists()
-}
-
-/// Writes the answer files of `folder` into the student's crate at `root`. If the crate's suites
-/// predate lab 6, the module `lab_6` is left out, because it would not compile.
+/// Writes the answer files of `folder` into the student's crate at `root`.
 fn write(root: &Path, folder: &str) -> anyhow::Result<()> {
-    let target = root.join(folder);
-    if has_lab_6(root) {
-        return files::write(&target, files::below(folder));
-    }
-    files::below(folder).filter(|&(path, _)| path != "lab_6.rs").try_for_each(|(path, text)| {
-        files::write(&target, [(path, files::without_lines(text, "mod lab_6;").as_str())])
-    })
+    files::write(&root.join(folder), files::below(folder))
 }

@@ -35,11 +35,6 @@ pub(crate) fn points() -> &'static str {
     skeleton().find(|&(path, _)| path == "points.txt").expect("the skeleton has points").1
 }
 
-/// `text` without the lines that contain `piece`.
-pub(crate) fn without_lines(text: &str, piece: &str) -> String {
-    text.split_inclusive('\n').filter(|line| !line.contains(piece)).collect()
-}
-
 /// Writes `files` into `folder`. Fails at the first one that exists.
 pub(crate) fn write<'a>(
     folder: &Path,

@@ -65,8 +65,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let stop_requests = stop_requests()?;
     let points = match &args.points {
         Some(file) => Points::read(file)?,
-        None if has_lab_6(&args.dir) => Points::parse(files::points())?,
-        None => Points::parse(files::points())?.without_lab_6(),
+        None => Points::parse(files::points())?,
     };
     args.files.check()?;
 
@@ -79,12 +78,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         }
     };
     let all = binary::tests(&binary)?;
-    if has_lab_6(&args.dir) {
-        points.check(&all)?;
-    } else {
-        output::remark("the submission has no src/rsmkv, so 6A to 6C do not run");
-        points.without_lab_6().check(&all)?;
-    }
+    points.check(&all)?;
 
     let is_graded = |test: &&Test| points.parts().any(|(part, _)| test.part() == Some(part));
     let cases: Vec<_> = all.iter().filter(is_graded).cloned().map(Case::in_memory).collect();
@@ -100,12 +94,6 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         output::remark(warning);
     }
     publish(&Report::new(&runs.tally, rounds, runs.ended, &all, &points), &args.files)
-}
-
-/// Whether the submission has the module for lab 6. A crate that an older version of Oarlock
-/// created lacks it.
-fn has_lab_6(submission: &Path) -> bool {
-    ["src/rsmkv", "src/rsmkv.rs"].iter().any(|module| submission.join(module).exists())
 }
 
 fn publish(report: &Report, files: &report::Files) -> anyhow::Result<()> {
@@ -140,11 +128,6 @@ fn build(args: &Args, scratch: &Path) -> anyhow::Result<Built> {
     }
     output::remark(format_args!("building {shown}"));
     build_crate::build(args.logs.as_deref().unwrap_or(Path::new(LOGS)), scratch, |folder| {
-        if !has_lab_6(&args.dir) {
-            // The next build restores this file.
-            let tests = folder.with_file_name("tests").join("labs.rs");
-            fs::write(&tests, files::without_lines(&fs::read_to_string(&tests)?, "rsm_tests!"))?;
-        }
         copy(&sources, folder).with_context(|| format!("the sources in {shown} cannot be copied"))
     })
 }
