@@ -26,6 +26,9 @@ mod scheduler;
 pub mod simulated_process;
 #[doc(hidden)]
 pub mod stages;
+#[cfg(feature = "text-file")]
+#[doc(hidden)]
+pub mod text_file;
 #[doc(hidden)]
 pub mod threads;
 

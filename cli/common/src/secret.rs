@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use oarlock_rpc::tcp::Secret;
+use oarlock_sync::text_file;
 
 use crate::output::remark;
 
@@ -38,13 +39,8 @@ pub fn read_password(file: &Path) -> anyhow::Result<String> {
 }
 
 /// The file's first line. `what` names the file's content in the error.
-pub fn first_line_of(file: &Path, what: &str) -> anyhow::Result<String> {
-    let unreadable = || format!("cannot read the {what} in {}", file.display());
-    let bytes = std::fs::read(file).with_context(unreadable)?;
-    let text = String::from_utf8(bytes)
-        .ok()
-        .context("save that file as UTF-8")
-        .with_context(unreadable)?;
-    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
+fn first_line_of(file: &Path, what: &str) -> anyhow::Result<String> {
+    let text = text_file::read(file)
+        .with_context(|| format!("cannot read the {what} in {}", file.display()))?;
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }

@@ -138,10 +138,10 @@ pub use server::ForeignPeers;
 pub use server::{Accepting, Admission, Caller, Gate, Listener, ServerOptions, TcpServer};
 pub use stream::Stream;
 #[cfg(feature = "tls")]
-#[doc(hidden)]
-pub use tls::certificate_end;
-#[cfg(feature = "tls")]
 pub use tls::{ClientCertificates, TlsClient, TlsFiles, TlsServer};
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use tls::{certificate_end, normalized_pem};
 
 /// The id of a node and of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -69,7 +69,7 @@ impl Client {
         options: &Options,
         environment: Environment,
     ) -> Result<Self, Error> {
-        let config = environment.config();
+        let config = environment.config().map_err(Error::Setting)?;
         let endpoint = Endpoint::new(scheme, bucket, options, &environment, &config);
         // The endpoint is not shown, because it may contain a password.
         let url = endpoint.url(&endpoint.region).ok_or_else(|| {

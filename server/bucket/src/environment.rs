@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::{env, fs, io};
+use std::{env, fs};
+
+use oarlock_sync::text_file;
 
 /// A copy of the process's environment variables. Tests build their own, so they never use the developer's account.
 #[derive(Clone)]
@@ -36,17 +38,20 @@ impl Environment {
     }
 
     /// Reads the selected profile from `~/.aws/config` or its replacement. The file is optional, so the profile is
-    /// empty if the file cannot be read.
-    pub(crate) fn config(&self) -> Profile {
-        let path = self.shared_file("AWS_CONFIG_FILE", ".aws/config");
-        let text = path.and_then(|path| read_text(&path).ok()).unwrap_or_default();
+    /// empty if the file cannot be opened. Invalid text is an error, because the file may name the endpoint.
+    pub(crate) fn config(&self) -> Result<Profile, String> {
+        let Some(path) = self.shared_file("AWS_CONFIG_FILE", ".aws/config") else {
+            return Ok(Profile::default());
+        };
+        let text = text_file::decode(&fs::read(&path).unwrap_or_default())
+            .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
 
         let mut profile = Profile::parse(&text, "profile", self.profile_name());
         if let Some(name) = profile.get("services") {
             let services = Profile::parse(&text, "services", name);
             profile.0.extend(services.0);
         }
-        profile
+        Ok(profile)
     }
 
     fn shared_file(&self, variable: &str, in_home: &str) -> Option<PathBuf> {
@@ -82,11 +87,10 @@ impl Profile {
                     || title.split_once(' ').is_some_and(|it| (it.0, it.1.trim()) == (kind, name));
                 parent = None;
             } else if let Some((key, value)) = line.split_once('=').filter(|_| is_selected) {
-                let key = ascii_only(key).trim_start_matches("export ").trim().to_ascii_lowercase();
-                // Access keys are ASCII and never nested. Pasting them from a web page can add indentation, curly
-                // quotes or invisible characters.
+                let key = key.trim_start_matches("export ").trim().to_ascii_lowercase();
+                let value = value.trim().to_owned();
+                // Access keys are never nested, but pasting them from a web page can indent them.
                 let is_access_key = key.starts_with("aws_");
-                let value = if is_access_key { ascii_only(value) } else { value.trim().to_owned() };
 
                 parent = parent.filter(|(_, outer)| indentation > *outer && !is_access_key);
                 if let Some((outer, _)) = &parent {
@@ -98,6 +102,18 @@ impl Profile {
             }
         }
         Self(settings)
+    }
+
+    /// Checks that the access keys are ASCII. The server would reject other keys without saying why.
+    pub(crate) fn check_keys(&self) -> Result<(), String> {
+        let is_foreign = |name: &&String| {
+            name.contains("aws_") && !(name.is_ascii() && self.get(name).is_none_or(str::is_ascii))
+        };
+        self.0.keys().find(is_foreign).map_or(Ok(()), |name| {
+            Err(format!(
+                "the line of {name} has a curly quote or another character that is not ASCII; type it again"
+            ))
+        })
     }
 
     /// The S3 endpoint that the profile names.
@@ -115,14 +131,4 @@ impl Profile {
         let word = self.line(name)?.split_whitespace().next()?;
         Some(word.trim_matches(['"', '\''])).filter(|value| !value.is_empty())
     }
-}
-
-fn ascii_only(text: &str) -> String {
-    text.chars().filter(char::is_ascii).collect()
-}
-
-/// The text of a file, also if it was saved with a byte order mark, or is ASCII saved as UTF-16.
-pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    let bytes = fs::read(path)?;
-    Ok(String::from_utf8_lossy(&bytes).replace(['\0', '\u{feff}', '\u{fffd}'], ""))
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use oarlock_rpc::tcp::Credentials;
+use oarlock_sync::text_file;
 
 pub(super) struct PasswordFile {
     path: PathBuf,
@@ -43,10 +44,10 @@ impl PasswordFile {
     }
 }
 
-/// The file's first line, without a byte order mark. The command-line tools read a password file in the same way.
+/// The file's first line. The command-line tools read a password file in the same way.
 fn read_password(path: &Path) -> io::Result<String> {
-    let text = fs::read_to_string(path)?;
-    let line = text.strip_prefix('\u{feff}').unwrap_or(&text).lines().next();
+    let text = text_file::read(path)?;
+    let line = text.lines().next();
     let password = line.filter(|it| !it.is_empty()).map(str::to_owned);
     password.ok_or_else(|| io::Error::other("its first line is empty"))
 }

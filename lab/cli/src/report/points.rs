@@ -1,10 +1,10 @@
 //! The file that gives each part its points: a line such as `2A 10` for each part.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use oarlock_sync::text_file;
 
 use crate::choose::{Part, Test};
 
@@ -15,8 +15,8 @@ pub(crate) struct Points(BTreeMap<Part, u32>);
 impl Points {
     pub(crate) fn read(file: &Path) -> anyhow::Result<Self> {
         let shown = file.display();
-        let bytes = fs::read(file).with_context(|| format!("{shown} cannot be read"))?;
-        Self::parse(&text_of(&bytes)).with_context(|| shown.to_string())
+        let text = text_file::read(file).with_context(|| format!("{shown} cannot be read"))?;
+        Self::parse(&text).with_context(|| shown.to_string())
     }
 
     /// Parses the text of a file. A `#` begins a comment.
@@ -43,11 +43,6 @@ impl Points {
         self.0.iter().map(|(&part, &most)| (part, most))
     }
 
-    /// The points of all parts but 6A to 6C.
-    pub(crate) fn without_lab_6(&self) -> Self {
-        Self(self.parts().filter(|(part, _)| !part.is_of_lab_6()).collect())
-    }
-
     /// Checks that each part has a test among `tests`, so that its points can be earned.
     pub(crate) fn check(&self, tests: &[Test]) -> anyhow::Result<()> {
         for (part, _) in self.parts() {
@@ -55,20 +50,6 @@ impl Points {
             ensure!(has_tests, "{part} has points but no tests; take its line out of the points");
         }
         Ok(())
-    }
-}
-
-/// The text of a file in UTF-8 or UTF-16, without its byte-order mark. Other encodings are decoded
-/// lossily, which can only affect comments.
-fn text_of(bytes: &[u8]) -> String {
-    let decode_utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16_lossy(&units)
-    };
-    match bytes {
-        [0xFF, 0xFE, text @ ..] => decode_utf16(text, u16::from_le_bytes),
-        [0xFE, 0xFF, text @ ..] => decode_utf16(text, u16::from_be_bytes),
-        [0xEF, 0xBB, 0xBF, text @ ..] | text => String::from_utf8_lossy(text).into_owned(),
     }
 }
 
@@ -86,16 +67,6 @@ mod tests {
         let points = Points::parse("# Raft\n\n2b\t 20 # replication\r\n1 0\n").unwrap();
         let parts: Vec<_> = points.parts().map(|(part, most)| format!("{part}={most}")).collect();
         assert_eq!(parts, ["1=0", "2B=20"]);
-    }
-
-    #[test]
-    fn a_file_is_read_as_editors_save_it() {
-        let text = "\u{feff}2A 10 # für Wahlen\r\n";
-        let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        for bytes in [text.as_bytes(), &little, &big, b"2A 10 # f\xfcr Wahlen"] {
-            assert_eq!(Points::parse(&text_of(bytes)).unwrap(), Points::parse("2A 10").unwrap());
-        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use oarlock_sync::text_file;
 use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject as _};
@@ -83,20 +84,20 @@ impl PemFile {
             .and_then(|it| it.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes));
         read.map_err(|error| TlsError(format!("cannot read {}: {error}", path.display())))?;
 
-        // PEM is ASCII. Dropping NUL and non-ASCII bytes removes a byte-order mark, and converts a file that was saved
-        // as UTF-16.
-        let ascii = bytes.iter().filter(|byte| (1..0x80).contains(*byte));
-        let ascii: String = ascii.map(|byte| char::from(*byte)).collect();
-        let lines: Vec<&str> = ascii.lines().map(str::trim).collect();
-
-        // Concatenated files may lack the line break between them.
-        let text = lines.join("\n").replace("----------BEGIN", "-----\n-----BEGIN");
-        let file = Self { path: path.to_owned(), text };
+        let mut file = Self { path: path.to_owned(), text: String::new() };
         if bytes.len() as u64 > bytes_max {
             let mebibytes = bytes_max >> 20;
             return Err(file
                 .error(format_args!("is longer than {mebibytes} MiB; name a file in PEM format")));
         }
+
+        let text = text_file::decode(&bytes).map_err(|error| {
+            file.error(format_args!(
+                "is not in PEM format: {error}, or convert it from DER with `openssl x509 -inform der` \
+                 or `openssl pkey -inform der`"
+            ))
+        })?;
+        file.text = normalized_pem(&text);
         Ok(file)
     }
 
@@ -174,6 +175,14 @@ impl PemFile {
         }
         Ok(roots)
     }
+}
+
+/// Removes the indentation of `text`, and puts each `-----BEGIN` at the start of a line. In concatenated files, it may
+/// follow a byte order mark or the end of the previous file's last line.
+pub fn normalized_pem(text: &str) -> String {
+    let text = text.replace('\u{feff}', "");
+    let lines: Vec<&str> = text.lines().map(str::trim).collect();
+    lines.join("\n").replace("----------BEGIN", "-----\n-----BEGIN")
 }
 
 /// The fields of a certificate from [`PemFile::certificates`].

@@ -15,5 +15,5 @@ mod session;
 
 pub use certificate::certificate_end;
 pub use client::TlsClient;
-pub use files::TlsFiles;
+pub use files::{TlsFiles, normalized_pem};
 pub use server::{ClientCertificates, TlsServer};

@@ -9,10 +9,11 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use oarlock_sync::text_file;
 use url::Url;
 
 use super::keys::Keys;
-use crate::environment::{Environment, Profile, read_text};
+use crate::environment::{Environment, Profile};
 use crate::error::Failure;
 use crate::http::Http;
 use crate::proxy::proxy_for;
@@ -107,7 +108,7 @@ fn assume_role(
     session: &str,
 ) -> Result<Option<Keys>, Failure> {
     let environment = &context.environment;
-    let config = environment.config();
+    let config = environment.config().map_err(Failure::Permanent)?;
     let named = (environment.get(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"]))
         .or_else(|| config.get("sts.endpoint_url"))
         .or_else(|| config.get("endpoint_url"));
@@ -223,7 +224,7 @@ fn output_of(program: &str, arguments: &[String]) -> io::Result<Vec<u8>> {
 }
 
 fn read_token(path: &str) -> Result<String, Failure> {
-    let text = read_text(path.as_ref())
+    let text = text_file::read(path.as_ref())
         .map_err(|error| Failure::Permanent(format!("cannot read the token in {path}: {error}")))?;
     Ok(text.trim().to_owned())
 }

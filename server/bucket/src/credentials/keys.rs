@@ -80,7 +80,7 @@ mod tests {
         for text in [
             "aws_access_key_id=id\naws_secret_access_key=a/b=",
             "export AWS_ACCESS_KEY_ID='id'\r\nAWS_SECRET_ACCESS_KEY=\"a/b=\" # renewed\r\nAWS_SESSION_TOKEN=",
-            "aws_session_token =\n  \u{200b}aws_access_key_id = \u{201c}id\u{201d}\n  aws_secret_access_key = a/\u{200b}b=",
+            "aws_session_token =\n  aws_access_key_id = id\n  aws_secret_access_key = a/b=",
             "[default]\raws_access_key_id = id\raws_secret_access_key = a/b=\r[other]\raws_access_key_id = x",
         ] {
             let keys = parse(text).expect(text);
@@ -92,5 +92,14 @@ mod tests {
         }
         assert!(parse("[other]\naws_access_key_id=id\naws_secret_access_key=s").is_none());
         assert!(parse("aws_access_key_id=id\n#aws_secret_access_key=s").is_none());
+    }
+
+    #[test]
+    fn a_key_that_is_not_ascii_is_refused_by_its_name() {
+        let check = |text| Profile::parse(text, "profile", "default").check_keys();
+        for text in ["aws_access_key_id = “id”", "\u{200b}aws_access_key_id = id"] {
+            assert!(check(text).unwrap_err().contains("aws_access_key_id has a curly quote"));
+        }
+        assert_eq!(check("aws_access_key_id = id # für Köln"), Ok(()));
     }
 }

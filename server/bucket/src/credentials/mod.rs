@@ -9,11 +9,12 @@ mod keys;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
+use oarlock_sync::text_file;
 use parking_lot::Mutex;
 
 use self::issuer::{Context, Issuer};
 pub(crate) use self::keys::Keys;
-use crate::environment::{Environment, Profile, read_text};
+use crate::environment::{Environment, Profile};
 use crate::error::Failure;
 use crate::options::Options;
 
@@ -113,7 +114,9 @@ impl Credentials {
         {
             return Ok(source);
         }
-        if let Some(source) = profile_source(&environment.config(), name)? {
+        let config = environment.config()?;
+        config.check_keys().map_err(|why| format!("in the AWS config file, {why}"))?;
+        if let Some(source) = profile_source(&config, name)? {
             return Ok(source);
         }
 
@@ -142,9 +145,11 @@ pub(crate) fn may_have_static_amazon_keys(options: &Options, environment: &Envir
 }
 
 fn read_profile(path: &Path, name: &str) -> Result<Profile, String> {
-    let text = read_text(path)
-        .map_err(|error| format!("cannot read the keys in {}: {error}", path.display()))?;
-    Ok(Profile::parse(&text, "profile", name))
+    let unreadable = |why: String| format!("cannot read the keys in {}: {why}", path.display());
+    let text = text_file::read(path).map_err(|error| unreadable(error.to_string()))?;
+    let profile = Profile::parse(&text, "profile", name);
+    profile.check_keys().map_err(unreadable)?;
+    Ok(profile)
 }
 
 /// The source that `profile` configures, if any.

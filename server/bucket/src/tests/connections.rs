@@ -16,7 +16,8 @@ use crate::proxy::proxy_for;
 /// The bucket's URL. Sends no request.
 fn url(scheme: Scheme, bucket: &str, options: &Options, variables: &[(&str, &str)]) -> String {
     let environment = Environment::new(variables);
-    let endpoint = Endpoint::new(scheme, bucket, options, &environment, &environment.config());
+    let endpoint =
+        Endpoint::new(scheme, bucket, options, &environment, &environment.config().unwrap());
     endpoint.url(&endpoint.region).map_or_default(String::from)
 }
 

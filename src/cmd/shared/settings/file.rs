@@ -15,20 +15,18 @@ pub(super) struct Entry {
 
 /// Parses `text`, and returns its entries in line order. An error consists of a line number and a message.
 pub(super) fn parse(text: &str) -> Result<Vec<Entry>, (usize, String)> {
-    // Tolerate typographic quotes from copied text. They could also be a legitimate part of a value, so replace them
-    // only if the file is not valid TOML as it is.
-    let plain = if DeTable::parse(text).is_ok() { text.to_owned() } else { straightened(text) };
-    let line_at = |offset: usize| plain.bytes().take(offset).filter(|&it| it == b'\n').count() + 1;
+    let line_at = |offset: usize| text.bytes().take(offset).filter(|&it| it == b'\n').count() + 1;
 
-    if let Some(index) = plain.lines().position(has_prefixed_mode) {
+    if let Some(index) = text.lines().position(has_prefixed_mode) {
         let why = "unix-socket-mode takes three octal digits from 600 to 777, without a prefix or a leading zero; \
              write, for example, unix-socket-mode = 660";
         return Err((index + 1, why.to_owned()));
     }
 
-    let table = DeTable::parse(&plain).map_err(|error| {
+    let table = DeTable::parse(text).map_err(|error| {
         let line = line_at(error.span().map_or(0, |span| span.start));
-        let form = r#"write each setting once, with text in quotes: dir = "/var/lib/oarlock""#;
+        let form =
+            r#"write each setting once, with text in straight quotes: dir = "/var/lib/oarlock""#;
         (line, format!("{}; {form}", error.message().trim()))
     })?;
 
@@ -48,12 +46,6 @@ fn has_prefixed_mode(line: &str) -> bool {
 
 fn setting_name(key: &str) -> String {
     key.trim_start_matches('-').to_lowercase().replace('_', "-")
-}
-
-/// Replaces the typographic quotes, spaces and hyphens of word processors and web pages with ASCII ones.
-fn straightened(text: &str) -> String {
-    let text = text.replace(['“', '”', '„', '‟', '«', '»'], "\"").replace(['‘', '’', '‚'], "'");
-    text.replace(['\u{a0}', '\u{202f}'], " ").replace(['‐', '‑', '–'], "-").replace('\u{200b}', "")
 }
 
 fn collect(

@@ -44,14 +44,12 @@ fn variables_of_other_programs_are_not_read_as_settings() {
 fn a_file_is_read_as_editors_save_it() {
     let plain = "# nœud\nDIR = \"d\"\nmembers = [\"a\", \"b\"]\n[segment]\nbytes = 65_536";
     let utf16 = |unit: fn(u16) -> [u8; 2], text: &str| text.encode_utf16().flat_map(unit).collect();
-    let files: [Vec<u8>; 7] = [
+    let files: [Vec<u8>; 5] = [
         plain.into(),
         format!("\u{feff}{}\r\n", plain.replace('\n', "\r\n")).into(),
         utf16(u16::to_le_bytes, &format!("\u{feff}{plain}")),
         utf16(u16::to_be_bytes, &format!("\u{feff}{plain}")),
-        utf16(u16::to_le_bytes, plain),
-        "dir\u{a0}= “d”\nmembers = [‘a’, „b“]\nsegment_bytes = 0x10000".into(),
-        b"dir = \x93d\x94 # \xe9\nmembers = ['a', 'b']\nsegment-bytes = '65536'".into(),
+        "dir = 'd'\nmembers = ['a', 'b']\nsegment_bytes = 0x10000".into(),
     ];
     for file in files {
         let expected = "--dir=d --members=a --members=b --segment-bytes=65536";
@@ -66,7 +64,8 @@ fn an_invalid_setting_is_reported_with_its_line_and_a_fix() {
         ("requirepass = 'a'", "node.toml:1: requirepass is a Redis setting; put the password"),
         ("data_dir = 'a'", "the nearest is dir"),
         ("\n\ndir = /var/lib", "node.toml:3: "),
-        ("dir = /var/lib", "with text in quotes"),
+        ("dir = /var/lib", "with text in straight quotes"),
+        ("id = 1\ndir = “d”", "node.toml:2: "),
         ("dir = ['a', 'b']", "node.toml:1: dir takes one value"),
         (
             "\npeer-addr = 'a'",
@@ -89,6 +88,9 @@ fn an_invalid_setting_is_reported_with_its_line_and_a_fix() {
         let error = added("", &[], file.as_bytes()).unwrap_err();
         assert!(error.contains(expected), "{file}: {error}");
     }
+    let error = added("", &[], b"id = 1\ndir = 'caf\xe9'").unwrap_err();
+    assert!(error.contains("node.toml: line 2 is not valid UTF-8"), "{error}");
+
     let error = added("", &[("OARLOCK_EXPECT", "x")], b"").unwrap_err();
     assert!(error.starts_with("OARLOCK_EXPECT: expect cannot be \"x\""), "{error}");
 
