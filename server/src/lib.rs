@@ -47,6 +47,8 @@ mod reports;
 mod server;
 #[doc(hidden)]
 pub mod text;
+#[doc(hidden)]
+pub mod time;
 mod tls;
 mod unix_socket;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use oarlock_cli::access::Access;
 use oarlock_cli::address::check_address;
+use oarlock_cli::duration;
 use oarlock_cli::exit::{Failure, WRONG_USAGE};
 use oarlock_cli::secret::read_password;
 use oarlock_cli::{open_files, size};
@@ -52,7 +53,7 @@ pub(crate) struct Args {
     name: Option<String>,
     /// How long a command waits for a leader, from 1s to 300s. Keep it below your clients' timeout,
     /// or they may retry a command that is still waiting [default: 2s].
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     wait: Option<Duration>,
     /// With several groups, accept an MSET, or a transaction of simple cache commands, whose keys
     /// are in different hash slots. It is then not atomic.

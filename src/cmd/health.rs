@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use oarlock_cli::access::{ADDR_VARIABLE, Access, Connector};
 use oarlock_cli::address::check_address;
+use oarlock_cli::duration;
 use oarlock_cli::exit::{KEYS_NOT_SERVED, NO_NODE_TO_SPARE, NoAnswer};
 use oarlock_cli::output::{json, say, write};
 use oarlock_rpc::Denial;
@@ -51,7 +52,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address, conflicts_with_all = ["node", "json"])]
     before_stop: Option<String>,
     /// With --before-stop, give up after this time, with exit code 8 [default: never].
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "before_stop")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse, requires = "before_stop")]
     timeout: Option<Duration>,
     #[command(flatten)]
     access: Access,

@@ -14,6 +14,7 @@ use oarlock_server::BucketOptions;
 use oarlock_server::admin::messages::ask;
 use oarlock_server::backup::restore::survey::survey;
 use oarlock_server::backup::restore::{Observer, Sources, Until, replay};
+use oarlock_server::time::Utc;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply};
 use redis::Commands as _;
@@ -47,8 +48,9 @@ fn wait_until_restorable(backup_dir: &str) {
     wait_for("the present can be restored", || {
         let list: serde_json::Value =
             serde_json::from_slice(&run(&["backup", "list", backup_dir, "--json"]).stdout).ok()?;
-        let end =
-            humantime::parse_rfc3339(list["spans"].as_array()?.last()?["to"].as_str()?).unwrap();
+        let end = SystemTime::from(
+            list["spans"].as_array()?.last()?["to"].as_str()?.parse::<jiff::Timestamp>().unwrap(),
+        );
         (end > now).then_some(())
     });
 }
@@ -129,8 +131,7 @@ fn point_in_time_recovery_has_exactly_the_writes_acknowledged_by_then_across_lea
     let flushes = before_flushes(&backup_dir);
     assert_eq!(flushes.len(), 2, "{flushes:?}");
     let times = (0..moments.len()).step_by(moments.len().div_ceil(10));
-    let times =
-        times.map(|nth| (humantime::format_rfc3339_micros(moments[nth]).to_string(), nth + 1));
+    let times = times.map(|nth| (format!("{:.6}", Utc(moments[nth])), nth + 1));
     for (until, count) in times.chain(flushes.into_iter().map(|entry| (entry, moments.len()))) {
         let new = restore(&mut nodes, &backup_dir, &until);
         let mut keys: Vec<usize> = nodes.redis(new).keys("*").unwrap();
@@ -208,7 +209,7 @@ fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
     let (mut nodes, backup_dir) = archiving_nodes();
     let mut redis = nodes.redis(1);
     redis.set::<_, _, ()>("key", "v").unwrap();
-    let lost_moment = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+    let lost_moment = format!("{:.6}", Utc(SystemTime::now()));
 
     wait_until_restorable(&backup_dir);
     lose_archive(&nodes, &backup_dir);
@@ -237,7 +238,7 @@ fn a_stopped_node_is_restored_from_its_older_snapshot_and_stays_unchanged() {
     let leader = nodes.leader();
     let mut redis = nodes.redis(leader);
     redis.set::<_, _, ()>("key", "v").unwrap();
-    let undated = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+    let undated = format!("{:.6}", Utc(SystemTime::now()));
     redis::cmd("FLUSHALL").exec(&mut redis).unwrap();
     // A change of users makes the node take a snapshot.
     redis::cmd("ACL").arg(["SETUSER", "ann", ">tiger"].as_slice()).exec(&mut redis).unwrap();
@@ -408,7 +409,7 @@ fn a_truncated_log_is_distinguished_from_a_growing_one_regardless_of_the_clock()
     assert!(at_once.contains("was stopped first"), "{at_once}");
     let an_hour_later = String::from_utf8(restore_behind_by(-3600, &[]).stderr).unwrap();
     assert!(an_hour_later.contains("since then, other machines have them"), "{an_hour_later}");
-    let moment = humantime::format_rfc3339(short_end).to_string();
+    let moment = format!("{:.9}", Utc(short_end));
     assert!(restore_behind_by(3600, &["--until", &moment]).status.success());
 }
 
@@ -461,7 +462,9 @@ fn a_refused_group_removal_does_not_extend_the_restorable_time_range() {
 
     let list = run(&["backup", "list", &backup_dir, "--json"]).stdout;
     let list: serde_json::Value = serde_json::from_slice(&list).unwrap();
-    let end = humantime::parse_rfc3339(list["spans"][0]["to"].as_str().unwrap()).unwrap();
+    let end = SystemTime::from(
+        list["spans"][0]["to"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap(),
+    );
     assert!(end <= short_end, "{list}");
 }
 

@@ -7,7 +7,7 @@
 //! | `exit`, `signals`, `open_files` | the process |
 //! | `access`, `secret`, `servers` | who a tool is, and how it connects |
 //! | `resp` | a client for the protocol of Redis |
-//! | `address`, `size` | the values of flags |
+//! | `address`, `duration`, `size` | the values of flags |
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -18,6 +18,9 @@ pub mod access;
 #[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub mod address;
+#[cfg(target_os = "linux")]
+#[doc(hidden)]
+pub mod duration;
 #[doc(hidden)]
 pub mod exit;
 #[doc(hidden)]

@@ -26,6 +26,7 @@ use crate::admin::messages::{
     Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, LEVELS, NodeLevels, ask_overview,
 };
 use crate::admin::retry::Retry;
+use crate::time::format_duration;
 
 /// How long a node may take to report its status.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
@@ -345,7 +346,7 @@ impl<'a> Source<'a> {
         if Instant::now() >= self.deadline {
             return Err(Error::Failed(format!(
                 "it has not ended within its time limit of {}, and was {}",
-                humantime::format_duration(self.time_limit),
+                format_duration(self.time_limit),
                 self.doing.borrow()
             )));
         }

@@ -6,6 +6,7 @@ use oarlock_rpc::tcp::TlsError;
 
 use super::finding::{Finding, Kind, Severity, capitalized};
 use super::monitor::{Gauge, Notes};
+use crate::time::Utc;
 
 /// The health report and the log start warning this long before an [`Expiry`].
 pub(crate) const WARNING_PERIOD: Duration = Duration::from_hours(14 * 24);
@@ -71,7 +72,7 @@ pub(crate) fn note(me: u64, expiry: Expiry, now: SystemTime, notes: &mut Notes) 
         }
         Err(_) => (Kind::CertificateExpired, Severity::Critical, "has expired"),
     };
-    let end = humantime::format_rfc3339_seconds(expires_at.max(SystemTime::UNIX_EPOCH));
+    let end = Utc(expires_at);
     let sentence = format!("The {} of node {me} {verb} at {end}.", expiry.of.noun());
     let fix = format!(
         "{}. The node reloads the files without a restart.",

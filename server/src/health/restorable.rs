@@ -1,10 +1,9 @@
 //! What the cluster's backups can restore, and from where, as `oarlock health` and the console show it.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use serde::{Deserialize, Serialize};
 
 use super::finding::listed;
+use crate::time::Utc;
 
 /// The window for point-in-time recovery, and where the backups are. All times are Unix times in seconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -34,11 +33,7 @@ pub struct BackupPlace {
 }
 
 fn shown(seconds: u64) -> String {
-    /// The end of the year 9999, beyond which no time can be printed.
-    const SECONDS_MAX: u64 = 253_402_300_799;
-
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds.min(SECONDS_MAX)))
-        .to_string()
+    Utc::from_unix(seconds).to_string()
 }
 
 impl Restorable {

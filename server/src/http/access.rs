@@ -3,6 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
 use oarlock_kvserver::resp::{AdminRight, Claim, FrontEnd, NotAllowed, Visitor};
 
 /// The user and the password of HTTP's Basic authentication.
@@ -54,28 +56,11 @@ impl Login {
             return None;
         }
 
-        let decoded = decode_base64(encoded.trim_ascii())?;
+        let decoded = STANDARD_PAD_INDIFFERENT.decode(encoded.trim_ascii()).ok()?;
         let colon = decoded.iter().position(|byte| *byte == b':')?;
         let user = String::from_utf8_lossy(&decoded[..colon]).into_owned();
         Some(Self { user, password: decoded[colon + 1..].to_vec() })
     }
-}
-
-fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
-    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
-    let mut bytes = Vec::new();
-    let mut bits = 0_u32;
-    let mut bit_count = 0;
-    for letter in text.iter().take_while(|letter| **letter != b'=') {
-        bits = (bits << 6) | DIGITS.iter().position(|digit| digit == letter)? as u32;
-        bit_count += 6;
-        if bit_count >= 8 {
-            bit_count -= 8;
-            bytes.push((bits >> bit_count) as u8);
-        }
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]

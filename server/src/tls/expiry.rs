@@ -9,11 +9,11 @@
 //! `--tls-ca`, this module does not know what the clients trust, and assumes that they may trust any of those later
 //! intermediates.
 
-use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
 
-use oarlock_rpc::tcp::{TlsServer, certificate_end};
+use oarlock_rpc::tcp::{TlsServer, certificate_end, normalized_pem};
+use oarlock_sync::text_file;
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor as verify;
 use rustls::pki_types::pem::PemObject as _;
@@ -98,17 +98,14 @@ fn is_any_named(authorities: &[CertificateDer<'_>], chain: &[CertificateDer<'_>]
 /// Reads the certificates from a file that the server has already loaded. Returns none for a pipe, because the server
 /// has consumed its contents.
 fn read(path: &Path) -> Vec<CertificateDer<'static>> {
-    let bytes = path.is_file().then(|| fs::read(path).ok()).flatten().unwrap_or_default();
-    // Dropping all but ASCII undoes byte-order marks and UTF-16.
-    let text: String =
-        bytes.into_iter().filter(|it| (1..0x80).contains(it)).map(char::from).collect();
-    let text = text.replace("-----BEGIN", "\n-----BEGIN");
-    let lines: Vec<&str> = text.lines().map(str::trim).collect();
-    CertificateDer::pem_slice_iter(lines.join("\n").as_bytes()).flatten().collect()
+    let text = path.is_file().then(|| text_file::read(path).ok()).flatten().unwrap_or_default();
+    CertificateDer::pem_slice_iter(normalized_pem(&text).as_bytes()).flatten().collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use oarlock_rpc::tcp::{ClientCertificates, TlsFiles};
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
@@ -153,7 +150,7 @@ mod tests {
 
         let server = TlsServer::load(files, ClientCertificates::Required).unwrap();
         let expiry = of(&server, ca.as_deref()).most_urgent(SystemTime::now());
-        (expiry.of, humantime::format_rfc3339(expiry.at).to_string()[..4].to_owned())
+        (expiry.of, crate::time::Utc(expiry.at).to_string()[..4].to_owned())
     }
 
     #[test]

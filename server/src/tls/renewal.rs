@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use humantime::format_rfc3339_seconds;
 use oarlock_rpc::tcp::{TlsError, TlsServer};
 use parking_lot::Mutex;
 
 use super::expiry::{self, Expiries};
 use super::host::Host;
 use crate::health::certificate::{Expiry, WARNING_PERIOD};
+use crate::time::Utc;
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -77,7 +77,7 @@ impl Renewal {
     }
 
     fn end(&self) -> impl std::fmt::Display {
-        format_rfc3339_seconds(self.validity.expiry().at)
+        Utc(self.validity.expiry().at)
     }
 
     /// Reads the files, and logs what has changed.

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use oarlock_cli::exit::{Failure, WRONG_USAGE};
 use oarlock_cli::output::{remark, say};
+use oarlock_server::time::Utc;
 use rcgen::KeyPair;
 use sha2::{Digest as _, Sha256};
 
@@ -199,7 +200,7 @@ fn write_certificate<'a>(
     let (certificate, end) = authority.sign(&key_in(NODE_KEY)?, &names)?;
     dir.write(NODE_CERTIFICATE, &certificate)?;
     let names = Vec::from_iter(names).join(", ");
-    let end = humantime::format_rfc3339_seconds(end);
+    let end = Utc(end);
     Ok(say(format_args!("The certificate names {names}, and ends at {end}."))?)
 }
 

@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use oarlock_cli::duration;
 use oarlock_cli::servers::Servers;
 use rustix::process::{Pid, getppid};
 
@@ -28,7 +29,7 @@ pub(crate) struct Args {
     pub(super) ttl: Duration,
     /// Give up if the lock is not free within this time, such as 0s or 5m [default: wait without
     /// limit].
-    #[arg(long, value_parser = humantime::parse_duration, value_name = "TIME")]
+    #[arg(long, value_parser = duration::parse, value_name = "TIME")]
     pub(super) wait: Option<Duration>,
     #[command(flatten)]
     pub(super) servers: Servers,
@@ -44,7 +45,7 @@ pub(crate) struct Args {
 }
 
 fn time_to_live(text: &str) -> Result<Duration, String> {
-    let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let time = duration::parse(text)?;
     let is_valid = (Duration::from_secs(1)..=Duration::from_hours(24)).contains(&time);
     is_valid.then_some(time).ok_or_else(|| "give a time from 1s to 24h".to_owned())
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use oarlock_cli::address::{check_address, check_host, warn};
+use oarlock_cli::duration;
 use oarlock_cli::output::program;
 use oarlock_cli::secret::{read_password, read_secret};
 use oarlock_cli::size;
@@ -317,7 +318,7 @@ fn parse_listed(text: &str) -> Result<String, String> {
 
 fn parse_time(text: &str) -> Result<Duration, String> {
     let seconds = text.trim().parse().map(Duration::from_secs);
-    let time = seconds.or_else(|_| humantime::parse_duration(text)).ok();
+    let time = seconds.or_else(|_| duration::parse(text)).ok();
     time.filter(|time| *time >= Duration::from_secs(1))
         .ok_or_else(|| "expected a time of one second or more, such as 90s or 10m".to_owned())
 }
@@ -332,8 +333,8 @@ fn parse_interval(text: &str) -> Result<Interval, String> {
 }
 
 fn parse_period(text: &str) -> Result<Duration, String> {
-    let period = humantime::parse_duration(text).ok().filter(|it| BackupConfig::is_period(*it));
+    let period = duration::parse(text).ok().filter(|it| BackupConfig::is_period(*it));
     period.ok_or_else(|| {
-        "expected a duration with a unit, from 1s to a year, such as `30m`, `6h` or `1d`".to_owned()
+        "expected a duration with a unit, from 1s to 366d, such as `30m`, `6h` or `1d`".to_owned()
     })
 }

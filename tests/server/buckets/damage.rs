@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
+use oarlock_server::time::Utc;
 use redis::Commands as _;
 use serde_json::Value;
 
@@ -107,7 +108,7 @@ fn a_log_without_its_newest_objects_gives_the_earlier_writes_and_fails_the_resto
         assert_eq!(restored_keys(&said), 10);
         assert!(said.contains("later writes may be missing") && is_named(&said), "{said}");
     }
-    let now = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+    let now = format!("{:.6}", Utc(SystemTime::now()));
     let too_late = site.restore(&["--until", &now]).unwrap_err();
     assert!(too_late.contains("nothing was restored") && is_named(&too_late), "{too_late}");
 

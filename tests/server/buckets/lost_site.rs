@@ -3,6 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
+use oarlock_server::time::Utc;
 use redis::Commands as _;
 
 use super::servers::{Fault, Kind};
@@ -42,7 +43,7 @@ fn all_machines_are_lost(kind: Kind) {
     let mut random = fastrand::Rng::with_seed(seed);
     let cluster = site.server.names("/group-3/")[0].split(['-', '/']).nth(1).unwrap().to_owned();
     for key in std::iter::repeat_with(|| random.usize(..due)).take(10) {
-        let moment = humantime::format_rfc3339_micros(moments[key]).to_string();
+        let moment = format!("{:.6}", Utc(moments[key]));
         let restored = site.restore(&["--until", &moment, "--cluster-id", &cluster]);
         assert_eq!(restored.map(|(_, keys)| keys), Ok(key + 1), "seed {seed}");
     }

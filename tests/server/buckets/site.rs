@@ -3,6 +3,7 @@
 use std::process::Output;
 use std::time::SystemTime;
 
+use oarlock_server::time::Utc;
 use redis::Commands as _;
 use serde_json::Value;
 
@@ -109,7 +110,7 @@ impl Site {
         let mut redis = self.nodes.redis(1);
         let first: usize = wait_for("the size", || redis::cmd("DBSIZE").query(&mut redis).ok());
         (first..first + count).for_each(|key| redis.set(key, "v").unwrap());
-        let now = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+        let now = format!("{:.6}", Utc(SystemTime::now()));
         wait_for("the archive", || {
             let dir = tempfile::tempdir().unwrap();
             let output = self.tool(&[

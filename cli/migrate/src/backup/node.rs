@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode, Connector};
+use oarlock_cli::duration;
 use oarlock_cli::exit::NoAnswer;
 use oarlock_cli::output::remark;
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
@@ -29,7 +30,7 @@ pub struct NodeArgs {
     #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
     addr: AnyNode,
     /// Give up if the copy takes longer than this [default: 1h].
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     timeout: Option<Duration>,
     #[command(flatten)]
     access: Access,

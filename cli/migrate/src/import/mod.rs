@@ -48,6 +48,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use oarlock_cli::duration;
 use oarlock_cli::exit::{Failure, LEFT_OUT};
 use oarlock_cli::output::{remark, say};
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
@@ -86,7 +87,7 @@ pub struct Args {
     state_dir: PathBuf,
     /// Give up when the cluster has accepted no writes for this long, or a followed source has not
     /// responded for this long.
-    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration::parse)]
     timeout: Duration,
     #[command(flatten)]
     servers: Servers,

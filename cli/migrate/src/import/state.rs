@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, bail};
+use oarlock_server::time::Utc;
 use serde::{Deserialize, Serialize};
 
 const BOOKMARK: &str = "bookmark.json";
@@ -72,7 +73,7 @@ pub(super) struct Position {
 
 impl Bookmark {
     pub(super) fn new(source: String, cluster_id: u64, checksums: Vec<u64>) -> Self {
-        let began = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+        let began = Utc(SystemTime::now()).to_string();
         Self {
             source,
             cluster_id,

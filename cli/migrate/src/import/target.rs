@@ -18,6 +18,7 @@ use oarlock_rpc::tcp::TcpEnd;
 use oarlock_server::admin::messages::{self, ClusterStatus};
 use oarlock_server::admin::retry::Retry;
 use oarlock_server::admin::writes;
+use oarlock_server::time::format_duration;
 use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
 use parking_lot::Mutex;
 
@@ -197,7 +198,7 @@ impl Target {
         drop(remarked_at);
 
         let erase = Stream::Stderr.erase_sequence();
-        let time = humantime::format_duration(self.timeout);
+        let time = format_duration(self.timeout);
         remark(format_args!("{erase}waiting up to {time} for the cluster: {why}"));
     }
 
@@ -494,7 +495,7 @@ impl Session<'_> {
 
         let timeout = self.target.timeout;
         if !self.retry.get_or_insert_with(|| Retry::new(timeout)).wait_for_next() {
-            let time = humantime::format_duration(timeout);
+            let time = format_duration(timeout);
             bail!(UnknownResult(format!("the cluster has accepted nothing for {time}: {why}")));
         }
         // This node may be cut off from the others.

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, bail, ensure};
 use oarlock_cli::address::check_address;
+use percent_encoding::percent_decode_str;
 
 const DEFAULT_PORT: u16 = 6379;
 
@@ -30,9 +31,9 @@ impl Url {
         let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         // As in `redis-cli -u`, a word without a colon is the password.
         let (user, password) = credentials.split_once(':').unwrap_or(("", credentials));
-        let user = String::from_utf8(unescape(user)?)
+        let user = String::from_utf8(percent_decode_str(user).collect())
             .context("the source's user name is not valid UTF-8")?;
-        let password = unescape(password)?;
+        let password: Vec<u8> = percent_decode_str(password).collect();
 
         ensure!(!rest.contains('?'), "the source's URL takes no options after a `?`; see --help");
         let (host, db) = rest.split_once('/').unwrap_or((rest, ""));
@@ -59,18 +60,6 @@ impl Url {
     }
 }
 
-/// Replaces each `%` and its two hexadecimal digits by their byte.
-fn unescape(text: &str) -> anyhow::Result<Vec<u8>> {
-    let mut pieces = text.split('%');
-    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
-    for piece in pieces {
-        let byte = piece.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(byte.context("write a % in the source's user or password as %25")?);
-        bytes.extend_from_slice(&piece.as_bytes()[2..]);
-    }
-    Ok(bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,8 +75,10 @@ mod tests {
         assert_eq!((url.name(), url.user, url.db), ("redis://[::1]:6379".into(), None, None));
         assert_eq!(url.password.unwrap(), b"secret");
 
+        assert_eq!(parse("redis://:%ff100%@a").password.unwrap(), b"\xff100%");
+
         assert_eq!(Url::parse("dump.rdb").unwrap(), None);
-        for wrong in ["http://a", "redis://:secret%@a", "redis://:secret@a/b", "redis://:secret"] {
+        for wrong in ["http://a", "redis://:secret@a/b", "redis://:secret"] {
             assert!(!format!("{:#}", Url::parse(wrong).unwrap_err()).contains("secret"), "{wrong}");
         }
     }

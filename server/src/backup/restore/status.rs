@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use super::route::IDLE_MAX;
 use super::standby::Progress;
 use crate::backup::archive::names::unix_time;
+use crate::time::format_duration;
 
 /// How far the source cluster's clock may be ahead of this machine's before one of them counts as wrong.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(10);
@@ -62,7 +63,7 @@ impl Status {
         Some(format!(
             "the newest archived log entry is {} old, although a running cluster archives one every five minutes. \
              The source cluster has stopped or cannot write to its archive, or a clock is wrong",
-            humantime::format_duration(Duration::from_secs(lag.as_secs()))
+            format_duration(Duration::from_secs(lag.as_secs()))
         ))
     }
 
@@ -79,7 +80,7 @@ impl Status {
         Some(format!(
             "the standby cannot tell how old its data is: the newest archived log entry was dated {} in the future \
              when it was read, and no entry has arrived since. Check the clocks of this machine and of the source cluster",
-            humantime::format_duration(Duration::from_secs(lead.as_secs()))
+            format_duration(Duration::from_secs(lead.as_secs()))
         ))
     }
 

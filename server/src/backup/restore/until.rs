@@ -4,12 +4,12 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
+use jiff::Timestamp;
 use oarlock_shards::GroupId;
 
-const MICROS_PER_SECOND: i64 = 1_000_000;
+use crate::time::Utc;
 
-/// The last moment that can be printed: the end of the year 9999.
-const MICROS_MAX: i64 = 253_402_300_799 * MICROS_PER_SECOND;
+const MICROS_PER_SECOND: i64 = 1_000_000;
 
 /// Microseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,12 +36,9 @@ impl Moment {
 
 impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = UNIX_EPOCH + Duration::from_micros(self.0.clamp(0, MICROS_MAX).unsigned_abs());
-        if self.0 % MICROS_PER_SECOND == 0 {
-            humantime::format_rfc3339_seconds(time).fmt(f)
-        } else {
-            humantime::format_rfc3339_micros(time).fmt(f)
-        }
+        let time = Utc(UNIX_EPOCH + Duration::from_micros(self.0.max(0).unsigned_abs()));
+        let digits = if self.0 % MICROS_PER_SECOND == 0 { 0 } else { 6 };
+        write!(f, "{time:.digits$}")
     }
 }
 
@@ -50,30 +47,11 @@ impl FromStr for Moment {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parse = |text: &str| {
-            let (local, zone) = text.split_at(text.rfind(['Z', '+', '-'])?);
-            let time = humantime::parse_rfc3339_weak(local.trim())
-                .ok()?
-                .duration_since(UNIX_EPOCH)
-                .ok()?;
-            Some(Self(time.as_micros().try_into().ok()?).plus_seconds(-offset_seconds(zone)?))
-        };
-        parse(&text.trim().to_ascii_uppercase().replace("UTC", "Z").replace(',', "."))
-            .ok_or_else(|| "expected a time with seconds and zone, such as 2027-01-04T13:20:05Z or 2027-01-04T14:20:05+01:00".to_owned())
+        let micros = text.trim().parse().ok().map(Timestamp::as_microsecond);
+        micros.filter(|micros| *micros >= 0).map(Self).ok_or_else(|| {
+            "expected a time with its zone, such as 2027-01-04T13:20:05Z or 2027-01-04T14:20:05+01:00".to_owned()
+        })
     }
-}
-
-/// How far `Z`, `+01`, `+0100` or `+01:00` is ahead of UTC.
-fn offset_seconds(zone: &str) -> Option<i64> {
-    if zone == "Z" {
-        return Some(0);
-    }
-    let digits = zone.strip_prefix(['+', '-'])?.replace(':', "");
-    let (hours, minutes) = digits.split_at_checked(2)?;
-    let minutes: i64 =
-        if minutes.is_empty() { 0 } else { minutes.parse().ok().filter(|it| *it < 60)? };
-    let hours: i64 = hours.parse().ok().filter(|it| *it < 24)?;
-    Some((hours * 60 + minutes) * if zone.starts_with('-') { -60 } else { 60 })
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,15 +94,23 @@ mod tests {
         let time = Ok(Until::Time(Moment(86_400_500_000)));
         for text in [
             "1970-01-02T00:00:00.5Z",
-            "1970-01-02 00:00:00.5 UTC",
+            "1970-01-02 00:00:00.5z",
             "1970-01-02T05:30:00,5+05:30",
-            "1970-01-01 16:00:00.5 -0800",
+            "1970-01-01 16:00:00.5-0800",
         ] {
             assert_eq!(text.parse(), time, "{text}");
         }
         assert_eq!("17@3".parse(), Ok(Until::Entry(GroupId(1), 17)));
         assert_eq!("2:17".parse(), Ok(Until::Entry(GroupId(2), 17)));
-        for wrong in ["1970-01-02T00:00:00", "1970-01-02", "13:20:05", "0", "", "é-é"] {
+        for wrong in [
+            "1970-01-02T00:00:00",
+            "1970-01-02",
+            "13:20:05",
+            "1969-12-31T00:00:00Z",
+            "0",
+            "",
+            "é-é",
+        ] {
             assert!(wrong.parse::<Until>().is_err(), "{wrong}");
         }
     }

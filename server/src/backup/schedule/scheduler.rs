@@ -21,6 +21,7 @@ use crate::backup::bucket::promotion::Watcher;
 use crate::backup::disk_error::for_tool;
 use crate::backup::error::Error;
 use crate::backup::source::Source;
+use crate::time::format_duration;
 
 /// How often a node checks the other nodes' reports. If a quarter of the backup period is shorter, that is used
 /// instead.
@@ -59,7 +60,7 @@ impl Scheduler {
         let stopped = raft.stop_signal();
         let interval = CHECK_INTERVAL.min(self.policy.every / 4);
         let place = self.destination.contents().place;
-        let every = humantime::format_duration(self.policy.every);
+        let every = format_duration(self.policy.every);
         log::info!("a backup is due every {every}; if this node makes it, it goes to {place}");
 
         // Nodes that start at the same time must not assume that the others are down.

@@ -10,6 +10,7 @@ use crate::admin::messages::{COPY_TIME_MAX, is_copying};
 use crate::health::assessment::{Group, State};
 use crate::health::finding::{Finding, Kind, Severity, listed};
 use crate::health::view::{ClusterView, FIRST, Reconciliation};
+use crate::time::format_duration;
 
 /// A membership change or a slot migration is considered stuck after this long. `oarlock member` gives up after the
 /// same time.
@@ -165,7 +166,7 @@ pub(super) fn fate_of_replicas(view: &ClusterView, groups: &[Group], node: u64) 
         }
         Some(delay) if stays(node) && view.silence(node) < delay => format!(
             " Its replicas are rebuilt on other nodes once it has been unreachable for {}.",
-            humantime::format_duration(delay)
+            format_duration(delay)
         ),
         Some(_) => " Its replicas are being rebuilt on other nodes.".to_owned(),
     }

@@ -335,22 +335,8 @@ fn from_file<'a>(command: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, 
 
 /// The flag whose name is nearest to `name`, and its distance.
 fn nearest<'a>(command: &'a Command, name: &str) -> Option<(usize, &'a Arg)> {
-    let measured = settable(command).map(|flag| (distance(name, name_of(flag)), flag));
+    let measured = settable(command).map(|flag| (strsim::levenshtein(name, name_of(flag)), flag));
     // Prefer a flag whose name is one of the words, as `dir` is in `data-dir`, even if its edit distance is large.
     let contains = |flag: &Arg| name.split('-').any(|word| word == name_of(flag));
     measured.min_by_key(|&(distance, flag)| (distance > 2 && !contains(flag), distance))
-}
-
-/// The Levenshtein distance between `one` and `other`.
-fn distance(one: &str, other: &str) -> usize {
-    let mut row: Vec<usize> = (0..=other.chars().count()).collect();
-    for (done, letter) in one.chars().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], done + 1);
-        for (at, other_letter) in other.chars().enumerate() {
-            let changed = diagonal + usize::from(letter != other_letter);
-            diagonal = row[at + 1];
-            row[at + 1] = changed.min(diagonal + 1).min(row[at] + 1);
-        }
-    }
-    row[row.len() - 1]
 }

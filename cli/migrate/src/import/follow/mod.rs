@@ -40,6 +40,7 @@ use oarlock_cli::exit::{Failure, LEFT_OUT, NoAnswer};
 use oarlock_cli::output::{remark, say};
 use oarlock_cli::progress::{ProgressReporter, clock};
 use oarlock_server::admin::retry::Retry;
+use oarlock_server::time::Utc;
 use parking_lot::Mutex;
 use signal_hook::consts::SIGINT;
 use signal_hook::flag;
@@ -337,7 +338,7 @@ fn earlier_state(source: &Source, target: &Target, state: &StateDir) -> anyhow::
         )
     })?;
     if following.active_at.elapsed().is_ok_and(|idle| idle > IDLE_MAX) {
-        let since = humantime::format_rfc3339_seconds(following.active_at);
+        let since = Utc(following.active_at);
         bail!(
             "this import has seen no write since {since}; resuming would undo what clients have \
              written to the cluster. {fix}"

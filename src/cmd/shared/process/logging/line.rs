@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::time::SystemTime;
 
 use log::Level;
+use oarlock_server::time::Utc;
 
 use super::args::Format;
 
@@ -46,7 +47,7 @@ impl Event {
         let group = self.group.filter(|_| has_groups).map(|group| format!("group {group}"));
         let subject = node.into_iter().chain(group).collect::<Vec<_>>().join(", ");
 
-        let mut line = format!("{} {:5} ", humantime::format_rfc3339_millis(self.time), self.level);
+        let mut line = format!("{:.3} {:5} ", Utc(self.time), self.level);
         if !subject.is_empty() {
             _ = write!(line, "[{subject}] ");
         }
@@ -61,9 +62,9 @@ impl Event {
     }
 
     fn json(&self, node: Option<u64>) -> String {
-        let time = humantime::format_rfc3339_millis(self.time);
+        let time = Utc(self.time);
         let level = self.level.as_str().to_lowercase();
-        let mut line = format!(r#"{{"time":"{time}","level":"{level}""#);
+        let mut line = format!(r#"{{"time":"{time:.3}","level":"{level}""#);
 
         let repeats = Some(self.repeats).filter(|count| *count > 0);
         for (name, number) in [("node", node), ("group", self.group), ("repeats", repeats)] {
