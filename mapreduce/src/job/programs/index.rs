@@ -160,7 +160,7 @@ fn in_original(mut error: Error, part: &Part<'_>) -> Error {
     {
         part.name.clone_into(path);
         if part.piece.start > 0 {
-            *place = format!("{place} from byte {}", part.piece.start);
+            *place = format!("{place}, counted from byte {}", part.piece.start);
         }
     }
     error
