@@ -26,7 +26,7 @@ pub use machine::{ApplyResult, FrozenKv, Gauges, KvMachine};
 #[doc(hidden)]
 pub use oarlock_front_end::heartbeat;
 #[doc(hidden)]
-pub use oarlock_front_end::listeners::Waiter;
+pub use oarlock_front_end::listeners::BlockedClient;
 #[doc(hidden)]
 pub use oarlock_front_end::mistake::NodeMistake;
 #[doc(inline)]
@@ -35,10 +35,10 @@ pub use oarlock_front_end::{
     NodeRole, NodeStatus, REQUEST_BYTES_MAX,
 };
 pub use oarlock_keyspace::SizeLimits;
-pub use oarlock_keyspace::clock::{Stamp, Timing};
+pub use oarlock_keyspace::clock::{Timestamp, Timing};
 pub use oarlock_keyspace::{
-    ANSWER_BYTES_MAX, Answer, Answers, Batch, Bytes, Condition, DATABASES, Delivered, Expiry,
-    KEY_BYTES_MAX, Level, Op, OpError, PATTERN_BYTES_MAX, Receipt, SLOTS, Settings, Settlement,
+    ANSWER_BYTES_MAX, Answer, Answers, Batch, Bytes, Condition, DATABASES, Expiry, KEY_BYTES_MAX,
+    LeaseUpdate, Leased, Level, Op, OpError, PATTERN_BYTES_MAX, Receipt, SLOTS, Settings,
     UnknownLevel, VALUE_BYTES_MAX, Watched, key_slot, keys_of,
 };
 #[doc(inline)]
@@ -77,7 +77,7 @@ pub mod sharding {
     pub use oarlock_front_end::listeners::interest::Interest;
     pub use oarlock_front_end::{BatchDone, BatchResult};
     pub use oarlock_keyspace::commands::{Merge, Scope};
-    pub use oarlock_keyspace::key::{CHUNKS, DELIVERIES, Key, Kind};
+    pub use oarlock_keyspace::key::{CHUNKS, Key, Kind, LEASES};
     pub use oarlock_keyspace::{
         CURSORS_PER_SLOT, Callers, LogEntry, MovingRecord, MovingValue, Sharding, merge_rule_of,
         scope_of, typed_scan_of,

@@ -7,12 +7,12 @@ use redis::{Connection, PushInfo, Value};
 use crate::support::commands::{execute, query, run_at};
 use crate::support::processes::{Nodes, wait_for};
 
-struct Tracker {
+struct Tracking {
     redis: Connection,
     pushes: Receiver<PushInfo>,
 }
 
-impl Tracker {
+impl Tracking {
     fn at(nodes: &Nodes, id: usize) -> Self {
         let client =
             redis::Client::open(format!("redis://{}/?protocol=resp3", nodes.client_addr(id)))
@@ -50,38 +50,38 @@ fn a_cache_outlives_the_leader_and_its_keys_are_invalidated_when_there_is_none()
     let leader = nodes.leader();
     let follower = leader % 3 + 1;
     let third = follower % 3 + 1;
-    let mut tracker = Tracker::at(&nodes, follower);
-    execute(&mut tracker.redis, "MGET a b");
+    let mut tracking = Tracking::at(&nodes, follower);
+    execute(&mut tracking.redis, "MGET a b");
 
     nodes.kill(leader);
     wait_for("a new leader", || query::<()>(&mut nodes.redis(third), "SET a 1").ok());
-    assert_eq!(tracker.next_invalidation(), invalidation_of("a"));
+    assert_eq!(tracking.next_invalidation(), invalidation_of("a"));
 
     nodes.kill(third);
-    assert_eq!(tracker.next_invalidation(), invalidation_of("b"));
+    assert_eq!(tracking.next_invalidation(), invalidation_of("b"));
 }
 
 #[virtual_time::test]
 fn a_cache_follows_its_keys_to_a_group_on_another_node() {
     let mut nodes = Nodes::start();
-    let mut tracker = Tracker::at(&nodes, 3);
+    let mut tracking = Tracking::at(&nodes, 3);
     let mut writer = nodes.redis(2);
-    execute(&mut tracker.redis, "GET a");
+    execute(&mut tracking.redis, "GET a");
 
     run_at(&nodes, 2, "group replicas 1");
     assert!(nodes.dir_of(1).join("group-2").exists() && !nodes.dir_of(3).join("group-2").exists());
     execute(&mut writer, "SET a 1");
-    assert_ne!(tracker.invalidations_before("PING"), []);
+    assert_ne!(tracking.invalidations_before("PING"), []);
 
     for read in ["GET a", "EVAL_RO return(redis.call('get','a')) 1 a"] {
-        execute(&mut tracker.redis, read);
-        execute(&mut tracker.redis, "INCR a");
-        assert_eq!(tracker.invalidations_before("PING"), [], "{read}");
+        execute(&mut tracking.redis, read);
+        execute(&mut tracking.redis, "INCR a");
+        assert_eq!(tracking.invalidations_before("PING"), [], "{read}");
         execute(&mut writer, "INCR a");
-        assert_eq!(tracker.next_invalidation(), invalidation_of("a"), "{read}");
+        assert_eq!(tracking.next_invalidation(), invalidation_of("a"), "{read}");
     }
 
-    execute(&mut tracker.redis, "GET a");
+    execute(&mut tracking.redis, "GET a");
     nodes.kill(1);
-    assert_eq!(tracker.next_invalidation(), invalidation_of("a"));
+    assert_eq!(tracking.next_invalidation(), invalidation_of("a"));
 }

@@ -7,7 +7,7 @@
 //! - `caching`: clients that cache values, while leaders die and slots move.
 //! - `clients`: what Redis clients and the program's own commands see, at any node.
 //! - `crashes`: `kill -9` of one node or all, with a writer that counts acknowledged writes.
-//! - `deliveries`: workers that block at a node which is killed, or restarted gracefully.
+//! - `leases`: workers that block at a node which is killed, or restarted gracefully.
 //! - `discovery`: nodes with `--members`, and settings from a file or the environment.
 //! - `expiry`: keys and locks that expire while leaders are killed and clocks are wrong.
 //! - `failing_disks`: a sync that fails, and a log that is damaged.
@@ -36,7 +36,6 @@ mod backups;
 mod caching;
 mod clients;
 mod crashes;
-mod deliveries;
 mod discovery;
 mod expiry;
 mod failing_disks;
@@ -47,6 +46,7 @@ mod groups;
 mod health;
 mod lagging;
 mod late_writes;
+mod leases;
 mod levels;
 mod links;
 mod listeners;

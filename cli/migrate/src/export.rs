@@ -61,7 +61,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         },
     )?;
 
-    if exported.lacks_deliveries {
+    if exported.lacks_leases {
         remark(
             "warning: elements that were just being popped are not in the file; if their workers \
              may not finish them, stop the workers, and export again",

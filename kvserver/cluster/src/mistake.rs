@@ -88,8 +88,8 @@ mistakes! {
     /// After slots have moved away, the old group deletes their keys, but not the chunks that hold the elements of
     /// their collections.
     LeavesChunks,
-    /// The new group ignores the deliveries that come with a page.
-    LeavesDeliveries,
+    /// The new group ignores the leases that come with a page.
+    LeavesLeases,
     /// The new group reuses numbers that the old group has already assigned to collections and leases.
     ReusesNumbers,
     /// A group expires collections, and requeues popped elements whose leases have ended, in slots of which it has only

@@ -192,8 +192,8 @@ impl Sessions {
         Ok(answer)
     }
 
-    /// Exports sessions for a migration of `slots`. `stamp` is the sequence number of the last session change that was
-    /// exported before. This exports the sessions that changed later, and advances `stamp` past them. Also returns
+    /// Exports sessions for a migration of `slots`. `version` is the sequence number of the last session change that was
+    /// exported before. This exports the sessions that changed later, and advances `version` past them. Also returns
     /// whether all of them fit into the page.
     ///
     /// Only cached answers count towards `bytes_max`, and only sessions on `slots` are exported with their answers.
@@ -202,13 +202,13 @@ impl Sessions {
     pub(crate) fn export(
         &self,
         slots: &Slots,
-        stamp: &mut u64,
+        version: &mut u64,
         bytes_max: usize,
     ) -> (SessionPage, bool) {
         let mut page = SessionPage { sessions: Vec::new(), horizon: self.horizon };
         let mut bytes = 0;
 
-        for (session_stamp, client) in self.dirty_clients.since(*stamp) {
+        for (session_version, client) in self.dirty_clients.since(*version) {
             let session = &self.by_client[client];
             let answer = session.answer.as_ref().filter(|_| slots.contains(&session.slot));
             if answer.is_some() && bytes >= bytes_max {
@@ -218,7 +218,7 @@ impl Sessions {
             let exported = Session { answer: answer.cloned(), ..*session };
             bytes += exported.answer_bytes();
             page.sessions.push(exported);
-            *stamp = session_stamp;
+            *version = session_version;
         }
         (page, true)
     }

@@ -17,7 +17,7 @@ use crate::key::{DATABASES, Key, Kind, Value};
 /// The variants say which pops may still record a lease: none, only small ones, or any. They are ordered from least to
 /// most capacity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum DeliveryCapacity {
+pub(crate) enum LeaseCapacity {
     None,
     Small,
     #[default]
@@ -43,7 +43,7 @@ pub struct Activity {
     /// capacity for another lease on popped elements.
     refused: BTreeSet<u64>,
     /// The lowest capacity at which one of these pops was refused.
-    capacity_at_refusal: DeliveryCapacity,
+    capacity_at_refusal: LeaseCapacity,
 }
 
 impl Activity {
@@ -67,7 +67,7 @@ impl Activity {
     }
 
     /// Whether a write may have unblocked a client: it created a list or a sorted set, or changed a stream.
-    pub fn has_news(&self) -> bool {
+    pub fn has_events(&self) -> bool {
         self.has_events
     }
 
@@ -108,7 +108,7 @@ impl Activity {
     pub(crate) fn note_refusal(
         &mut self,
         positions: impl Iterator<Item = u64>,
-        capacity: DeliveryCapacity,
+        capacity: LeaseCapacity,
     ) {
         if self.is_on {
             self.refused.extend(positions);
@@ -124,11 +124,11 @@ impl Activity {
     ///
     /// `capacity` is the current capacity. If it exceeds the lowest capacity at which a pop was refused, the keys of
     /// all refused pops are reported as written, so that their clients try again.
-    pub(crate) fn note_capacity(&mut self, capacity: DeliveryCapacity) {
+    pub(crate) fn note_capacity(&mut self, capacity: LeaseCapacity) {
         if capacity > self.capacity_at_refusal {
             self.awaitable.extend(&self.refused);
             self.positions.extend(mem::take(&mut self.refused));
-            self.capacity_at_refusal = DeliveryCapacity::Any;
+            self.capacity_at_refusal = LeaseCapacity::Any;
             self.has_events = true;
         }
     }

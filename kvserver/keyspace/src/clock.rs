@@ -1,4 +1,4 @@
-//! The replicated clock by which keys expire, and the timestamps (*stamps*) in the log with which leaders advance it.
+//! The replicated clock by which keys expire, and the timestamps in the log with which leaders advance it.
 //! Nothing in this file reads a real clock.
 //!
 //! **A key never expires early.** The replicated clock never goes back, and never runs faster than real time. Within a
@@ -82,7 +82,7 @@ pub struct Reading {
 
 /// The timestamp that a leader puts into a log entry. The `NodeClock` of `oarlock-kvserver` creates it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp {
+pub struct Timestamp {
     /// The leader's term.
     #[doc(hidden)]
     pub term: u64,
@@ -102,35 +102,35 @@ pub struct Stamp {
 }
 
 impl Clock {
-    /// Returns the clock after applying `stamp`, or `None` if a leader of a later term has already advanced it.
-    pub fn after(self, stamp: &Stamp) -> Option<Self> {
-        if stamp.term < self.term {
+    /// Returns the clock after applying `timestamp`, or `None` if a leader of a later term has already advanced it.
+    pub fn after(self, timestamp: &Timestamp) -> Option<Self> {
+        if timestamp.term < self.term {
             return None;
         }
 
         // The first timestamp of a term fixes the offset between the new leader's monotonic clock and the replicated
         // clock.
-        let leader_offset = if stamp.term == self.term {
+        let leader_offset = if timestamp.term == self.term {
             self.leader_offset
         } else {
-            let now = self.micros.saturating_add(self.time_surely_passed(stamp.last));
-            now.saturating_sub(stamp.monotonic)
+            let now = self.micros.saturating_add(self.time_surely_passed(timestamp.last));
+            now.saturating_sub(timestamp.monotonic)
         };
-        let stamped_micros = stamp.monotonic.saturating_add(leader_offset);
-        let micros = self.micros.max(stamped_micros);
+        let timestamped_micros = timestamp.monotonic.saturating_add(leader_offset);
+        let micros = self.micros.max(timestamped_micros);
 
-        let wall_offset = stamp.wall.saturating_sub(stamped_micros);
+        let wall_offset = timestamp.wall.saturating_sub(timestamped_micros);
         let ahead_of_wall = self.unix_offset.saturating_sub(wall_offset);
         let unix_offset = if self.term == 0 {
             wall_offset
-        } else if ahead_of_wall.saturating_abs() <= stamp.wall_error {
+        } else if ahead_of_wall.saturating_abs() <= timestamp.wall_error {
             self.unix_offset
         } else if (0..SLEW_MICROS_MAX).contains(&ahead_of_wall) {
             self.unix_offset - ahead_of_wall.min((micros - self.micros) / 2)
         } else {
             wall_offset
         };
-        Some(Self { term: stamp.term, micros, leader_offset, unix_offset })
+        Some(Self { term: timestamp.term, micros, leader_offset, unix_offset })
     }
 
     /// A lower bound on the time that has passed since the last timestamp, according to a new leader's `reading`.

@@ -12,10 +12,10 @@ use crate::bytes::{Bytes, LogEntry};
 use crate::clock::unix_time_in;
 use crate::clock::{Clock, absolute_deadline};
 
-use crate::deliveries::record::DeliveryRecording;
 use crate::events::EventClass;
 use crate::key::{Key, KeyRef, Kind, Value, space_begin};
 use crate::keyspace::{Keyspace, Savepoint};
+use crate::leases::record::LeaseRecording;
 use crate::level::costs::Work;
 use crate::level::{Level, Rules};
 use crate::listing::Listing;
@@ -54,7 +54,7 @@ pub struct Database<'a> {
     /// How much garbage `collect_garbage` frees at the end of this request, counted in chunks (stored tree nodes). The
     /// amount equals the work of eventually freeing the chunks that this request has written.
     pub(crate) garbage_work: usize,
-    pub(crate) delivery_recording: DeliveryRecording,
+    pub(crate) lease_recording: LeaseRecording,
     /// See [`briefly`](Self::briefly).
     pub(crate) is_brief: bool,
     /// Whether the use of a key protects it from eviction.
@@ -108,7 +108,7 @@ impl<'a> Database<'a> {
             clock,
             edited: BTreeSet::new(),
             garbage_work: 0,
-            delivery_recording: DeliveryRecording::Off,
+            lease_recording: LeaseRecording::Off,
             is_brief: false,
             notes_uses: true,
             padding_room: None,

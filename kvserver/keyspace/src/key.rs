@@ -37,11 +37,11 @@ pub const SCRIPTS: u8 = DATABASES;
 /// The space that lists the deleted collections whose chunks have not all been freed.
 pub const GARBAGE: u8 = SCRIPTS + 1;
 
-/// The space with the leases (*deliveries*) on popped elements that may not have reached their clients yet.
-pub const DELIVERIES: u8 = GARBAGE + 1;
+/// The space with the leases on popped elements that may not have reached their clients yet.
+pub const LEASES: u8 = GARBAGE + 1;
 
 /// The space that lists the collections which expired while their slot was being migrated.
-pub const OVERDUE: u8 = DELIVERIES + 1;
+pub const OVERDUE: u8 = LEASES + 1;
 
 /// The space with the pieces of a request that is too large for one log entry.
 pub(crate) const PIECES: u8 = OVERDUE + 1;
@@ -51,10 +51,10 @@ pub(crate) const PIECES: u8 = OVERDUE + 1;
 pub(crate) const DISK_LIMIT: u8 = PIECES + 1;
 
 /// A space with at most one number: the time before which no lease on popped elements expires.
-pub(crate) const DELIVERY_GRACE: u8 = DISK_LIMIT + 1;
+pub(crate) const LEASE_GRACE: u8 = DISK_LIMIT + 1;
 
 /// A space with one number while the store is full: the size of the state when it became full.
-pub(crate) const FULL_SINCE: u8 = DELIVERY_GRACE + 1;
+pub(crate) const FULL_SINCE: u8 = LEASE_GRACE + 1;
 
 /// A space with one number while expiry is paused: the time at which the pause began.
 pub(crate) const EXPIRY_PAUSE: u8 = FULL_SINCE + 1;

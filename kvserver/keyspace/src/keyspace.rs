@@ -32,7 +32,7 @@ use crate::collection::header::CollectionId;
 use crate::events::{EventClass, Message};
 use crate::eviction::usage::Usage;
 use crate::key::{
-    CHUNKS, DATABASES, DEADLINES, DELIVERIES, EXPIRY_PAUSE, GARBAGE, Key, KeyRef, Record, Value,
+    CHUNKS, DATABASES, DEADLINES, EXPIRY_PAUSE, GARBAGE, Key, KeyRef, LEASES, Record, Value,
     deadline_of, space_begin,
 };
 use crate::level::Level;
@@ -87,7 +87,7 @@ pub struct Keyspace {
     level: Level,
     pub(crate) settings: Settings,
     pub(crate) watches: Watches,
-    /// The highest number that a collection or a delivery has had.
+    /// The highest number that a collection or a lease has had.
     pub(crate) last_collection_number: u64,
     /// The messages since the last [`take_messages`](Self::take_messages).
     pub(crate) messages: Vec<Message>,
@@ -102,7 +102,7 @@ pub struct Keyspace {
     /// there. It only makes that search shorter, so it may differ between replicas.
     first_deadline_position: [u64; DATABASES as usize],
     /// A lower bound on the deadlines of all leases, which likewise only shortens a search.
-    pub(crate) first_delivery_deadline: u64,
+    pub(crate) first_lease_deadline: u64,
 }
 
 /// A state of the keyspace to which it can be rolled back, within one entry of the log.
@@ -257,8 +257,8 @@ impl Keyspace {
         // Replicas may have taken such snapshots at different log indexes, and would then disagree about the keys
         // written in between. But all of these snapshots end before the log's first timestamp. Storing 0 for every
         // write before that timestamp therefore gives all replicas the same state.
-        let is_before_first_stamp = self.clock.term == 0;
-        if is_before_first_stamp { 0 } else { index }
+        let is_before_first_timestamp = self.clock.term == 0;
+        if is_before_first_timestamp { 0 } else { index }
     }
 
     /// The exact record counts and sizes. The tree keeps them up to date from now on, so that the next call takes no
@@ -546,7 +546,7 @@ impl Keyspace {
         let first_deadlines =
             with_deadlines.map(|db| deadline_of(self.first_deadline_position[usize::from(db)]));
         let first_deadline = first_deadlines
-            .chain(self.next_delivery_deadline())
+            .chain(self.next_lease_deadline())
             .chain(self.next_listed_deadline())
             .min();
         let is_due = self.has_garbage() || self.has_overdue_keys();
@@ -555,14 +555,14 @@ impl Keyspace {
     }
 
     /// A lower bound on the time at which the next lease expires, or `None` if there are no leases.
-    pub(crate) fn next_delivery_deadline(&self) -> Option<u64> {
-        (self.pending_deliveries().records > 0).then_some(self.first_delivery_deadline)
+    pub(crate) fn next_lease_deadline(&self) -> Option<u64> {
+        (self.pending_leases().records > 0).then_some(self.first_lease_deadline)
     }
 
-    /// The size of the deliveries that no node has confirmed yet.
-    pub(crate) fn pending_deliveries(&self) -> Total {
-        // This count is exact, because `write_delivery` turns counting on.
-        self.tree.counted()[DELIVERIES]
+    /// The size of the leases that no node has confirmed yet.
+    pub(crate) fn pending_leases(&self) -> Total {
+        // This count is exact, because `write_lease` turns counting on.
+        self.tree.counted()[LEASES]
     }
 
     /// Whether any key of the database has a deadline.

@@ -14,7 +14,7 @@
 //! - `users` implements access control lists (ACLs): permissions for commands, keys and channels.
 //! - `libraries` holds the Redis function libraries. Like the users, they are stored with the settings.
 //! - `eviction` chooses and removes keys when the data exceeds `maxmemory`.
-//! - `deliveries` keeps a popped element under a lease until its client has received it.
+//! - `leases` keeps a popped element under a lease until its client has received it.
 //! - `rdb_file` reads and writes Redis's RDB files.
 //! - [`execute`] runs the operations ([`Op`]) of one request, according to the keyspace's feature level ([`Level`]).
 //!
@@ -51,7 +51,6 @@ mod collection;
 #[doc(hidden)]
 pub mod commands;
 mod database;
-mod deliveries;
 #[doc(hidden)]
 pub mod encoding;
 mod events;
@@ -63,6 +62,7 @@ pub mod glob;
 #[doc(hidden)]
 pub mod key;
 mod keyspace;
+mod leases;
 mod level;
 mod libraries;
 mod listing;
@@ -87,7 +87,7 @@ mod watches;
 #[doc(hidden)]
 pub use activity::Activity;
 #[doc(hidden)]
-pub use activity::changes::{Change, TrackerId};
+pub use activity::changes::{Change, TrackingId};
 pub use bytes::Bytes;
 #[doc(hidden)]
 pub use bytes::LogEntry;
@@ -119,8 +119,8 @@ pub use level::{Level, UnknownLevel};
 #[doc(hidden)]
 pub use long_commands::LongCommands;
 pub use operation::{
-    ANSWER_BYTES_MAX, Answer, Answers, Batch, Condition, Delivered, ELEMENT_BYTES_MAX, Expiry,
-    KEY_BYTES_MAX, Op, OpError, PATTERN_BYTES_MAX, Protocol, Receipt, Settlement, VALUE_BYTES_MAX,
+    ANSWER_BYTES_MAX, Answer, Answers, Batch, Condition, ELEMENT_BYTES_MAX, Expiry, KEY_BYTES_MAX,
+    LeaseUpdate, Leased, Op, OpError, PATTERN_BYTES_MAX, Protocol, Receipt, VALUE_BYTES_MAX,
     Watched,
 };
 #[doc(hidden)]

@@ -302,7 +302,7 @@ impl Writer<'_> {
     pub fn answer(&mut self, answer: &Answer) {
         match answer {
             Answer::Reply(encoded) | Answer::Taken(encoded) => self.out.extend_from_slice(encoded),
-            Answer::Delivered(delivered) => self.out.extend_from_slice(&delivered.reply),
+            Answer::Leased(leased) => self.out.extend_from_slice(&leased.reply),
             Answer::Nil => self.null(),
             Answer::Ok => self.line(b'+', b"OK"),
             Answer::Integer(number) => self.integer(*number),

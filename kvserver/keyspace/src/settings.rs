@@ -578,7 +578,7 @@ impl Settings {
         Notifications(self.value(NOTIFY_KEYSPACE_EVENTS))
     }
 
-    /// Whether `redeliver-pops` puts the elements of such a pop under a lease (a *delivery*).
+    /// Whether `redeliver-pops` puts the elements of such a pop under a lease.
     pub(crate) fn redelivers(&self, is_blocking: bool) -> bool {
         let pops = self.value(REDELIVER_POPS);
         pops == ALL_POPS || (pops == BLOCKING_POPS && is_blocking)

@@ -3,7 +3,7 @@
 use std::array;
 
 use oarlock_keyspace::DATABASES;
-use oarlock_keyspace::key::{DEADLINES, DELIVERIES, SCRIPTS};
+use oarlock_keyspace::key::{DEADLINES, LEASES, SCRIPTS};
 use oarlock_keyspace::tree::totals::Totals;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ pub struct KeyCounts {
     pub scripts: u64,
     /// The number of leases on popped elements that no node has acknowledged yet. A pop of many
     /// elements counts several times.
-    pub pending_deliveries: u64,
+    pub pending_leases: u64,
     /// How many elements of unconfirmed leases this process has returned to their keys.
     pub returned_elements: u64,
     /// The most bytes that the keys and values have had since this process began.
@@ -41,7 +41,7 @@ impl KeyCounts {
         self.keys = array::from_fn(|db| totals[db as u8].records);
         self.expiring = array::from_fn(|db| totals[DEADLINES + db as u8].records);
         self.scripts = totals[SCRIPTS].records;
-        self.pending_deliveries = totals[DELIVERIES].records;
+        self.pending_leases = totals[LEASES].records;
         self.data_bytes_peak = self.data_bytes_peak.max(totals.data_bytes());
     }
 }

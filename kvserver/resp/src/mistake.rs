@@ -24,7 +24,7 @@ macro_rules! mistakes {
 
 mistakes! {
     /// A node that receives no log entries does not make its blocked clients poll the leader.
-    WaitersStayBlind,
+    BlockedClientsStayBlind,
     /// A node that receives no log entries still considers itself in step.
     InvitesWhileStalled,
     /// A job is acknowledged although its worker's connection is reset right after the reply.
@@ -79,11 +79,11 @@ mistakes! {
     ForgetsLongReplies,
     /// The commands that a client has pipelined after a slow script share the script's log entry.
     /// So they see the time from before the script ran.
-    SharesTurnWithPipeline,
+    SharesSlowSlotWithPipeline,
     /// A node does not check the operations of a gateway.
     TrustsGateways,
     /// A gateway accepts feed events that a node has filtered before a new subscription was added to the filter.
-    TakesNewsOfOldInterest,
+    TakesEventsOfOldInterest,
     /// A gateway keeps its connection to a node that does not reply to heartbeats.
     WaitsForSilentNode,
 }

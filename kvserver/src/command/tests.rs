@@ -261,7 +261,7 @@ fn a_push_wakes_only_the_clerk_that_has_waited_longest() {
 
     client.command(["RPUSH", "jobs", "b"]).unwrap();
     assert_eq!(second.join().unwrap(), Ok(Some(b"b".into())));
-    assert_eq!(client.key_counts().pending_deliveries, 0);
+    assert_eq!(client.key_counts().pending_leases, 0);
 }
 
 #[virtual_time::test]
@@ -325,10 +325,10 @@ fn a_pop_whose_reply_is_lost_takes_one_element_and_loses_none() {
         })])
     };
     assert_eq!(losing("twice", 2).pop("jobs", LONG), Ok(Some(b"a".into())));
-    assert_eq!(client.key_counts().pending_deliveries, 0);
+    assert_eq!(client.key_counts().pending_leases, 0);
 
     let mut unlucky = losing("always", usize::MAX).with_command_timeout(Duration::from_secs(1));
     assert_eq!(unlucky.pop("jobs", LONG), Err(Error::UnknownResult));
     assert_eq!(client.command(["LLEN", "jobs"]), Ok(Value::Integer(1)));
-    assert_eq!(client.key_counts().pending_deliveries, 1, "the store keeps the element");
+    assert_eq!(client.key_counts().pending_leases, 1, "the store keeps the element");
 }

@@ -26,10 +26,10 @@ impl KvMachine {
                 self.key_counts.lock().evicted += evicted;
                 self.report_written_keys();
             }
-            Maintenance::Stall(stamp) => {
+            Maintenance::Stall(timestamp) => {
                 self.keyspace.set_expiry_paused(true);
-                if self.move_clock(&stamp).is_ok() {
-                    self.keyspace.prolong_deliveries();
+                if self.move_clock(&timestamp).is_ok() {
+                    self.keyspace.extend_leases();
                 }
             }
             Maintenance::Resume => self.keyspace.set_expiry_paused(false),

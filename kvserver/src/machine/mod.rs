@@ -36,7 +36,7 @@ use oarlock_front_end::listeners::Listeners;
 use oarlock_front_end::listeners::audience::Audience;
 use oarlock_front_end::listeners::change_feed::ChangeFeed;
 use oarlock_front_end::mistake::NodeMistake;
-use oarlock_keyspace::clock::{Stamp, Timing};
+use oarlock_keyspace::clock::{Timestamp, Timing};
 use oarlock_keyspace::tree::compaction::{
     DiskRoom, Policy, all_files_kept, files_kept, files_kept_with_background_compaction,
 };
@@ -269,8 +269,8 @@ impl KvMachine {
         self.audience.begin_entry(&mut self.keyspace, request.callers.as_ref());
         if let Action::RaiseLevel { level, .. } = request.action {
             self.keyspace.raise_level(level);
-        } else if let Some(stamp) = &request.stamp
-            && let Err(refused) = self.advance_clock(index, stamp, request.list_len())
+        } else if let Some(timestamp) = &request.timestamp
+            && let Err(refused) = self.advance_clock(index, timestamp, request.list_len())
         {
             self.audience.end_entry(&mut self.keyspace, index);
             return Ok(Err(refused));
@@ -303,11 +303,11 @@ impl KvMachine {
             Admission::Remembered(KeptAnswers(answers)) => Ok(answers),
             Admission::Refused(reason) => self.long_answers.get(client, number).ok_or(reason),
             Admission::Execute => {
-                if request.takes_turn() {
+                if request.takes_slow_slot() {
                     self.long_answers.return_lent_memory(&self.keyspace);
                 }
                 let answers = self.apply_work(index, &request.work(), entry)?;
-                if !batch.as_ref().is_some_and(|batch| batch.is_postponed_trial(&answers)) {
+                if !batch.as_ref().is_some_and(|batch| batch.is_postponed_fast_attempt(&answers)) {
                     let kept = Some(KeptAnswers(answers.clone()));
                     self.sessions.remember_with(
                         client,
@@ -323,26 +323,31 @@ impl KvMachine {
         })
     }
 
-    /// Advances the replicated clock to `stamp`.
+    /// Advances the replicated clock to `timestamp`.
     ///
     /// A timestamp from an earlier term cannot advance the clock. If its request were executed anyway, the request's
     /// TTLs would count from the clock's old value, and keys would expire too early. The request is therefore refused,
     /// and is retried with a new timestamp.
-    fn move_clock(&mut self, stamp: &Stamp) -> Result<(), Refused> {
-        self.keyspace.clock = self.keyspace.clock.after(stamp).ok_or(Refused::TooEarly)?;
+    fn move_clock(&mut self, timestamp: &Timestamp) -> Result<(), Refused> {
+        self.keyspace.clock = self.keyspace.clock.after(timestamp).ok_or(Refused::TooEarly)?;
         Ok(())
     }
 
-    /// Advances the clock to `stamp`, and does a bounded amount of cleanup. It removes expired keys and hash fields. It
+    /// Advances the clock to `timestamp`, and does a bounded amount of cleanup. It removes expired keys and hash fields. It
     /// also returns popped elements to their keys if their consumers have not acknowledged them in time.
-    fn advance_clock(&mut self, index: u64, stamp: &Stamp, op_count: usize) -> Result<(), Refused> {
-        self.move_clock(stamp)?;
+    fn advance_clock(
+        &mut self,
+        index: u64,
+        timestamp: &Timestamp,
+        op_count: usize,
+    ) -> Result<(), Refused> {
+        self.move_clock(timestamp)?;
         if NodeMistake::DependsOnTheMachine.is_made() {
             self.keyspace.clock.micros += i64::from(std::process::id() % 2);
         }
 
         self.keyspace.sweep(SWEPT_KEYS_PER_ENTRY + op_count);
-        let returned = self.keyspace.return_deliveries(index, SWEPT_KEYS_PER_ENTRY);
+        let returned = self.keyspace.return_expired_leases(index, SWEPT_KEYS_PER_ENTRY);
         let fields = self.keyspace.sweep_listings(index, op_count);
         let expired = self.keyspace.take_expired_count();
         if expired > 0 || returned + fields > 0 {
@@ -364,25 +369,33 @@ impl KvMachine {
         self.read_work(&Work::from_list(ops), None)
     }
 
-    /// Like [`read`](Self::read), at a leader. TTLs are evaluated at the leader's timestamp `stamp`, instead of the
+    /// Like [`read`](Self::read), at a leader. TTLs are evaluated at the leader's `timestamp`, instead of the
     /// last timestamp in the log.
-    pub fn read_at(&self, ops: &[Op], stamp: &Stamp) -> Answers {
-        self.read_work(&Work::from_list(ops), Some(stamp))
+    pub fn read_at(&self, ops: &[Op], timestamp: &Timestamp) -> Answers {
+        self.read_work(&Work::from_list(ops), Some(timestamp))
     }
 
     /// Like [`read_at`](Self::read_at), but takes a whole request, which also names the users who sent the operations.
     /// Their permissions are checked again if the ACL has changed since the front end checked them.
-    pub(crate) fn read_request(&self, request: &ServiceRequest, stamp: Option<&Stamp>) -> Answers {
+    pub(crate) fn read_request(
+        &self,
+        request: &ServiceRequest,
+        timestamp: Option<&Timestamp>,
+    ) -> Answers {
         let mut request = Cow::Borrowed(request);
         if request.has_outdated_callers(&self.keyspace) {
             request.to_mut().check_callers(&self.keyspace);
         }
-        self.read_work(&request.work(), stamp)
+        self.read_work(&request.work(), timestamp)
     }
 
     /// Like [`read_request`](Self::read_request), but only for a cheap read with a short result. Returns `None` if the
     /// request needs more work, or might block on disk I/O.
-    pub(crate) fn peek(&self, request: &ServiceRequest, stamp: Option<&Stamp>) -> Option<Answers> {
+    pub(crate) fn peek(
+        &self,
+        request: &ServiceRequest,
+        timestamp: Option<&Timestamp>,
+    ) -> Option<Answers> {
         let batch = request.batch.as_ref()?;
         let is_in_memory = self.state_bytes()? <= memory::limit().bytes / 2;
         if !is_in_memory
@@ -391,14 +404,16 @@ impl KvMachine {
         {
             return None;
         }
-        let answers = execute_in_batch(self.reading(stamp).briefly(), request.ops(), Some(batch));
+        let answers =
+            execute_in_batch(self.reading(timestamp).briefly(), request.ops(), Some(batch));
         (!answers.iter().any(Answer::is_postponed)).then_some(answers)
     }
 
-    /// A read-only view of the data. TTLs are evaluated at the leader's timestamp `stamp`, if there is one.
-    fn reading(&self, stamp: Option<&Stamp>) -> Database<'_> {
+    /// A read-only view of the data. TTLs are evaluated at the leader's `timestamp`, if there is one.
+    fn reading(&self, timestamp: Option<&Timestamp>) -> Database<'_> {
         let logged_clock = self.keyspace.clock;
-        let clock = stamp.and_then(|stamp| logged_clock.after(stamp)).unwrap_or(logged_clock);
+        let clock =
+            timestamp.and_then(|timestamp| logged_clock.after(timestamp)).unwrap_or(logged_clock);
         Database::reading(&self.keyspace, clock)
     }
 
@@ -659,8 +674,8 @@ impl StateMachine for KvMachine {
         }
     }
 
-    fn take_news(&mut self) -> bool {
-        self.audience.take_news()
+    fn take_events(&mut self) -> bool {
+        self.audience.take_events()
     }
 
     fn is_watched(&self) -> bool {

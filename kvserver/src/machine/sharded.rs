@@ -9,7 +9,7 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
-use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::clock::Timestamp;
 use oarlock_keyspace::key::{Key, Kind};
 use oarlock_keyspace::{
     Answer, Answers, Database, Keyspace, Level, LogEntry, MovingRecord, Op, Settings, Sharding,
@@ -116,11 +116,11 @@ impl KvMachine {
         answers
     }
 
-    /// Removes the tracker ids of the operations that this group does not execute. A log entry lists tracker ids by
+    /// Removes the tracking ids of the operations that this group does not execute. A log entry lists tracking ids by
     /// operation, to identify the clients that use `CLIENT TRACKING`. `are_executed` has one flag for each operation.
     /// After this call, the remaining ids line up with the executed operations.
     pub fn select_operations(&mut self, mut are_executed: impl Iterator<Item = bool>) {
-        self.keyspace.activity.changes.trackers.retain(|_| are_executed.next() == Some(true));
+        self.keyspace.activity.changes.tracking_ids.retain(|_| are_executed.next() == Some(true));
     }
 
     /// The keyspace, from which a slot migration reads its records.
@@ -250,13 +250,13 @@ impl KvMachine {
     }
 
     /// Like [`apply_work`](Self::apply_work), for read-only `work`. TTLs are evaluated at the leader's timestamp
-    /// `stamp`, if there is one.
+    /// `timestamp`, if there is one.
     pub(super) fn read_work<B: AsRef<[u8]>>(
         &self,
         work: &Work<'_, B>,
-        stamp: Option<&Stamp>,
+        timestamp: Option<&Timestamp>,
     ) -> Answers {
-        let data = || self.reading(stamp);
+        let data = || self.reading(timestamp);
         match (work, &self.shard_state) {
             (Work::Shard(call), Some(shard_state)) => {
                 vec![shard_state.read(self, &|ops| execute(data(), ops), *call)].into()

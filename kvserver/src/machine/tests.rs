@@ -369,9 +369,9 @@ fn a_machine_that_has_installed_a_snapshot_cuts_its_subscribers_off_and_still_no
     machine.replace_by(&machine.to_bytes()).unwrap();
     assert_eq!(heard.try_recv(), Ok(true));
 
-    machine.take_news();
+    machine.take_events();
     let words = ["RPUSH", "q", "a"].map(Into::into).into();
     let protocol = oarlock_keyspace::Protocol::Resp2;
     machine.execute_at(2, &[Op::Command { db: 0, protocol, writes: true, words }]);
-    assert!(machine.take_news());
+    assert!(machine.take_events());
 }

@@ -593,14 +593,14 @@ fn a_node_whose_applier_lags_invalidates_the_keys_of_its_tracking_clients() {
     let mut fixture = Fixture::new();
     let follower = fixture.cluster.a_follower();
     let node = Node::on(fixture.cluster.servers[follower].client());
-    let mut tracker = node.connect();
-    tracker.wait_for("HELLO 3; CLIENT TRACKING ON", |reply| reply == "+OK");
-    assert_eq!(tracker.ask("GET k"), "_");
+    let mut tracking = node.connect();
+    tracking.wait_for("HELLO 3; CLIENT TRACKING ON", |reply| reply == "+OK");
+    assert_eq!(tracking.ask("GET k"), "_");
 
     // The follower applies no entry during this read.
     let told = fixture.cluster.node(follower).replicated.read_stale(|_| {
         fixture.admin.ask("SET k v");
-        tracker.reply()
+        tracking.reply()
     });
     assert_eq!(told.unwrap(), "invalidate k");
 }
@@ -611,18 +611,18 @@ fn a_node_that_gets_no_entries_reads_the_changes_and_messages_at_another_replica
     let follower = fixture.cluster.a_follower();
     let client = fixture.cluster.servers[follower].client();
     let node = Node::on(Arc::clone(&client) as Arc<dyn Store>);
-    let [mut subscriber, mut tracker] = [(); 2].map(|()| node.connect());
+    let [mut subscriber, mut tracking] = [(); 2].map(|()| node.connect());
     assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news :1");
-    tracker.wait_for("HELLO 3; CLIENT TRACKING ON", |reply| reply == "+OK");
+    tracking.wait_for("HELLO 3; CLIENT TRACKING ON", |reply| reply == "+OK");
 
     fixture.cluster.starve(follower);
     fixture.admin.ask("PUBLISH news m");
     assert_eq!(subscriber.reply(), "message news m");
     assert!(!client.is_keeping_up());
 
-    assert_eq!(tracker.ask("GET k"), "_");
+    assert_eq!(tracking.ask("GET k"), "_");
     fixture.admin.ask("SET k v");
-    assert_eq!(tracker.reply(), "invalidate k");
+    assert_eq!(tracking.reply(), "invalidate k");
 }
 
 #[cfg(feature = "scripts")]
@@ -632,27 +632,27 @@ fn a_follower_tracks_the_reads_of_scripts_and_knows_whose_write_it_applies() {
 
     let cluster = Cluster::new(3, steady());
     let node = Node::on(cluster.servers[cluster.a_follower()].client());
-    let [mut tracker, mut writer] = [node.connect(), node.connect()];
+    let [mut tracking, mut writer] = [node.connect(), node.connect()];
     writer.wait_for("CONFIG SET tracking-table-max-keys 9", |reply| reply == "+OK");
 
     assert_eq!(
-        tracker
+        tracking
             .ask(&format!("HELLO 3; CLIENT TRACKING ON OPTOUT NOLOOP; {EXTEND}; {EXTEND}; PING")),
         "+PONG"
     );
     writer.ask(EXTEND);
-    assert_eq!(tracker.reply(), "invalidate k");
+    assert_eq!(tracking.reply(), "invalidate k");
 
-    assert_eq!(tracker.ask(&format!("CLIENT TRACKING ON OPTOUT; {EXTEND}")), "1");
+    assert_eq!(tracking.ask(&format!("CLIENT TRACKING ON OPTOUT; {EXTEND}")), "1");
     for _ in 0..3 {
-        assert_eq!(tracker.ask(EXTEND), "1");
-        assert_eq!(tracker.reply(), "invalidate k");
+        assert_eq!(tracking.ask(EXTEND), "1");
+        assert_eq!(tracking.reply(), "invalidate k");
     }
 
-    tracker.ask(r#"EVAL_RO "return redis.call('get', 'read')" 1 unread"#);
-    tracker.ask("CLIENT CACHING NO; GET unwanted");
+    tracking.ask(r#"EVAL_RO "return redis.call('get', 'read')" 1 unread"#);
+    tracking.ask("CLIENT CACHING NO; GET unwanted");
     writer.ask("MSET unread 1 unwanted 1 read 1");
-    assert_eq!(tracker.reply(), "invalidate read");
+    assert_eq!(tracking.reply(), "invalidate read");
 }
 
 #[virtual_time::test]

@@ -14,7 +14,7 @@ use crate::service::messages::{KV_LONG_REQUEST, KV_REQUEST, KvCall, REQUEST_BYTE
 use crate::service::waits::messages::{KV_WAIT, WaitCall, WaitStep};
 
 /// An upper bound for the bytes that the caller's identity and the leader's timestamp add to a request.
-const NOTES_BYTES_MAX: usize = 1024;
+const METADATA_BYTES_MAX: usize = 1024;
 
 /// The ACL state of an RPC connection from a command-line tool or a clerk (the Rust client), as opposed to a Redis
 /// client. Its methods may block while the node reads the current ACL from the leader.
@@ -53,7 +53,7 @@ impl Visitor {
         // Normally the request names its caller, and the state machine rechecks the permissions if this node's ACL was
         // stale. That does not cover the password, nor a request that is too large to have its caller added. So read
         // the current ACL from the leader for such a request, and if this connection has not read it yet.
-        let has_room = args.len() + NOTES_BYTES_MAX <= REQUEST_BYTES_MAX;
+        let has_room = args.len() + METADATA_BYTES_MAX <= REQUEST_BYTES_MAX;
         let needs_read = !has_room || !self.0.has_read_users();
         if method == KV_REQUEST.name && needs_read {
             self.0.require_users()?;

@@ -1,7 +1,7 @@
 //! One node's estimate of the cluster's time.
 //!
 //! Key expiry uses a *replicated clock*, which is part of the state machine and is advanced only by log entries. While
-//! a node leads, its [`NodeClock`] creates the timestamps (*stamps*) for those entries. The `NodeClock` also says when
+//! a node leads, its [`NodeClock`] creates the timestamps for those entries. The `NodeClock` also says when
 //! a *tick* is due, which is an entry that only advances the clock. This file reads no system clock; the caller passes
 //! the time in.
 
@@ -10,7 +10,7 @@ mod wall_clocks;
 use std::time::Duration;
 
 use oarlock_keyspace::Op;
-use oarlock_keyspace::clock::{Reading, Stamp, Timing};
+use oarlock_keyspace::clock::{Reading, Timestamp, Timing};
 use oarlock_raft::{PeerId, Term};
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
@@ -54,7 +54,7 @@ impl Wire for ClockReport {}
 /// let mut clock = NodeClock::default();
 /// for second in 1..=3 {
 ///     let now = Now { monotonic: Duration::from_secs(second), wall: Duration::ZERO };
-///     machine.apply_at(second, Request::tick(clock.stamp(1, now))).unwrap();
+///     machine.apply_at(second, Request::tick(clock.timestamp(1, now))).unwrap();
 ///     clock.observe(machine.timing(), now);
 /// }
 /// assert_eq!(machine.timing().millis(), 2000);
@@ -81,17 +81,17 @@ impl NodeClock {
     /// Whether the entry with `ops` needs a timestamp. It does if an operation uses the time, if any key has an expiry
     /// time, or if the log is archived. Otherwise entries have no timestamps, so a store without TTLs has no overhead
     /// for the clock.
-    pub fn must_stamp(&self, ops: &[Op]) -> bool {
+    pub fn must_timestamp(&self, ops: &[Op]) -> bool {
         self.dates_log || self.timing.next_deadline.is_some() || ops.iter().any(Op::needs_time)
     }
 
-    /// Whether a [`stamp`](Self::stamp) can be created without trusting this node's wall clock alone.
+    /// Whether a [`timestamp`](Self::timestamp) can be created without trusting this node's wall clock alone.
     ///
     /// The first timestamp in the log sets the replicated Unix time, so one wrong clock must not decide it. This method
     /// therefore returns false if the state has no timestamp yet, the group has other members, and none of them has
     /// [reported](Self::hear) its clock recently. The leader should then query the members before it timestamps a
     /// request.
-    pub fn may_stamp(&self, now: Now) -> bool {
+    pub fn may_timestamp(&self, now: Now) -> bool {
         self.timing.clock.term != 0 || self.estimate_wall(now).evidence != Evidence::OwnClock
     }
 
@@ -113,27 +113,27 @@ impl NodeClock {
             && micros(now.wall).max(self.estimate_wall(now).reached) > lag_ends_at
     }
 
-    /// A stamp with the time `now`, for this node as the leader of `term`.
-    pub fn stamp(&self, term: Term, now: Now) -> Stamp {
+    /// A timestamp with the time `now`, for this node as the leader of `term`.
+    pub fn timestamp(&self, term: Term, now: Now) -> Timestamp {
         let estimate = self.estimate_wall(now);
-        let stamp = self.stamp_keeping_unix_time(term, now, estimate.reached);
-        let clock = self.timing.clock.after(&stamp).unwrap_or(self.timing.clock);
+        let timestamp = self.timestamp_keeping_unix_time(term, now, estimate.reached);
+        let clock = self.timing.clock.after(&timestamp).unwrap_or(self.timing.clock);
         let unix = clock.micros.saturating_add(clock.unix_offset);
         // The estimate lags behind real time if the other nodes' reports were slow to arrive. With archiving, that is
         // harmful: a point-in-time restore would treat this entry as older than it is. So use this node's own clock if
         // it is ahead of the estimate by no more than the reports' round-trip times can explain.
         let own = micros(now.wall);
         if self.dates_log && self.timing.clock.term != 0 && estimate.may_lag(own, unix) {
-            return Stamp { wall: own, ..stamp };
+            return Timestamp { wall: own, ..timestamp };
         }
-        Stamp { wall_error: estimate.error_for(unix), ..stamp }
+        Timestamp { wall_error: estimate.error_for(unix), ..timestamp }
     }
 
     /// Creates a timestamp that advances the replicated clock, but never corrects its offset to Unix time. `wall` is
     /// used only if the state has no Unix time yet.
-    fn stamp_keeping_unix_time(&self, term: Term, now: Now, wall: i64) -> Stamp {
+    fn timestamp_keeping_unix_time(&self, term: Term, now: Now, wall: i64) -> Timestamp {
         let last = self.report(now).last;
-        Stamp { term, monotonic: micros(now.monotonic), last, wall, wall_error: i64::MAX }
+        Timestamp { term, monotonic: micros(now.monotonic), last, wall, wall_error: i64::MAX }
     }
 
     /// How long this node, as the leader of `term`, may wait before it appends a
@@ -148,8 +148,8 @@ impl NodeClock {
         // A key expires in the first millisecond after its deadline.
         let expires_at = micros(Duration::from_millis(next_deadline?.saturating_add(1)));
         let interval = (expires_at - clock.micros).clamp(TICK_MICROS_MIN, TICK_MICROS_MAX);
-        let stamp = self.stamp_keeping_unix_time(term, now, micros(now.wall));
-        let elapsed = clock.after(&stamp)?.micros - clock.micros;
+        let timestamp = self.timestamp_keeping_unix_time(term, now, micros(now.wall));
+        let elapsed = clock.after(&timestamp)?.micros - clock.micros;
         Some(Duration::from_micros((interval - elapsed).try_into().unwrap_or(0)))
     }
 

@@ -12,7 +12,7 @@ use std::convert::identity;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::clock::Timestamp;
 use oarlock_keyspace::{Answer, Answers};
 use oarlock_raft::{PeerId, ReadError, Replicated, SubmitError, Term};
 use oarlock_rpc::codec::{self, CodecError};
@@ -41,8 +41,8 @@ pub(crate) struct Executor {
     pub(crate) evictor: Arc<Evictor>,
     uploads: Arc<Uploads>,
     command_check: CommandCheck,
-    /// The latest term in which this peer has stamped a tick or a write.
-    stamped_in: AtomicU64,
+    /// The latest term in which this peer has timestamped a tick or a write.
+    timestamped_in: AtomicU64,
 }
 
 impl Executor {
@@ -65,7 +65,7 @@ impl Executor {
             evictor,
             uploads: Uploads::new(replicated.clone()),
             command_check,
-            stamped_in: 0.into(),
+            timestamped_in: 0.into(),
         }
     }
 
@@ -87,18 +87,18 @@ impl Executor {
         Ok(())
     }
 
-    /// Appends `entry` to the log. `entry` is the encoding of `request` with the timestamp `stamp`. A request that is
+    /// Appends `entry` to the log. `entry` is the encoding of `request` with its `timestamp`. A request that is
     /// too long for one log entry is appended in pieces (an *upload*). In that case the caller must have ensured that
     /// no other upload is in progress.
     pub(super) fn append(
         &self,
         request: &ServiceRequest,
         entry: Result<Vec<u8>, CodecError>,
-        stamp: Option<Stamp>,
+        timestamp: Option<Timestamp>,
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
-        if let Some(stamp) = stamp {
-            self.note_inherited_stall(stamp);
+        if let Some(timestamp) = timestamp {
+            self.note_inherited_stall(timestamp);
         }
 
         let has_predecessor = request.predecessor().is_some();
@@ -140,25 +140,25 @@ impl Executor {
         self.replicated.submit_encoded_with(codec::encode(entry), move |_| done());
     }
 
-    /// Must be called before a tick or a write with this `stamp` is appended. On the first call of a term, it checks
+    /// Must be called before a tick or a write with this `timestamp` is appended. On the first call of a term, it checks
     /// whether writes have been stalled since the previous leader's term, for example behind a slow command. If so, it
     /// first appends a `Stall` entry, which pauses key expiry. Otherwise the new timestamp would expire locks that
     /// their clients had no chance to renew.
-    pub(super) fn note_inherited_stall(&self, stamp: Stamp) {
-        if self.stamped_in.load(Ordering::Acquire) >= stamp.term {
+    pub(super) fn note_inherited_stall(&self, timestamp: Timestamp) {
+        if self.timestamped_in.load(Ordering::Acquire) >= timestamp.term {
             return;
         }
         if self.workload.stalled_for() >= STALL_ENTRY_INTERVAL {
-            self.append_maintenance(&Maintenance::Stall(stamp), || ());
+            self.append_maintenance(&Maintenance::Stall(timestamp), || ());
         }
-        self.stamped_in.fetch_max(stamp.term, Ordering::Release);
+        self.timestamped_in.fetch_max(timestamp.term, Ordering::Release);
     }
 
     /// Serves a read from the state machine, and confirms that this peer still leads.
     pub(super) fn read(
         &self,
         request: &Arc<ServiceRequest>,
-        stamp: Option<Stamp>,
+        timestamp: Option<Timestamp>,
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
         if matches!(request.action, Action::AskReadIndex) {
@@ -177,14 +177,14 @@ impl Executor {
             }
             // This holds only a weak reference to the request. The read is skipped if the caller has abandoned the
             // request, or has replaced this attempt with a retry.
-            let read = || Some(machine.read_request(&*pending.upgrade()?, stamp.as_ref()));
+            let read = || Some(machine.read_request(&*pending.upgrade()?, timestamp.as_ref()));
             unless_overdue(&workload, read).unwrap_or(KvReply::Superseded)
         };
 
         let done = |reply: Result<KvReply, ReadError>| done(reply.unwrap_or_else(KvReply::from));
         if request.is_short_read() {
             let peek = |machine: &KvMachine| {
-                let peek = || machine.peek(request, stamp.as_ref());
+                let peek = || machine.peek(request, timestamp.as_ref());
                 unless_overdue(&self.workload, peek)
                     .filter(|_| !may_have_overdue_keys(machine, &self.timekeeper))
             };

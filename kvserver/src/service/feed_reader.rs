@@ -434,7 +434,7 @@ impl FeedReader {
 
     fn own_member(&self) -> Option<Arc<Node>> {
         let is_current = |node: &Arc<Node>| {
-            node.freshness.get().is_current() || NodeMistake::WaitersStayBlind.is_made()
+            node.freshness.get().is_current() || NodeMistake::BlockedClientsStayBlind.is_made()
         };
         self.leader_cache.healthy_member().filter(is_current)
     }

@@ -1,7 +1,7 @@
 //! Reads the requests in a log without executing them.
 
 use oarlock_keyspace::Callers;
-use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::clock::Timestamp;
 use oarlock_raft::{Entry, EntryKind};
 use oarlock_rpc::codec;
 use oarlock_sessions::table::ClientId;
@@ -22,7 +22,7 @@ pub struct LoggedRequest<'a> {
     /// timestamp.
     pub wall_micros: Option<i64>,
     /// The whole timestamp, which also has the leader's monotonic time.
-    pub stamp: Option<Stamp>,
+    pub timestamp: Option<Timestamp>,
     /// The request id: the client and its sequence number. A retry has the same id.
     pub id: (ClientId, u64),
     /// What the group was asked to do.
@@ -50,8 +50,8 @@ impl RequestReader {
 
         let request = ServiceRequest::from_entry(codec::decode_as::<AnyLength, _>(bytes).ok()?);
         Some(LoggedRequest {
-            wall_micros: request.stamp.map(|stamp| stamp.wall),
-            stamp: request.stamp,
+            wall_micros: request.timestamp.map(|timestamp| timestamp.wall),
+            timestamp: request.timestamp,
             id: (request.client, request.number),
             action: request.action,
             callers: request.callers,
@@ -96,7 +96,8 @@ mod tests {
     #[test]
     fn only_requests_and_their_pieces_count_as_client_entries() {
         let late = Duration::from_secs(4_000_000_000);
-        let stamp = NodeClock::default().stamp(u64::MAX, Now { monotonic: late, wall: late });
+        let timestamp =
+            NodeClock::default().timestamp(u64::MAX, Now { monotonic: late, wall: late });
         let write = |len| {
             let ops = vec![Op::GetDel { key: vec![b'k'; len].into() }];
             Request { client: ClientId { born: 0, nonce: 1 }, seq: 1, acked_below: 1, ops }
@@ -104,7 +105,7 @@ mod tests {
         let requests: [(Request, _); 4] = [
             (write(1), true),
             (write(1000), true),
-            (Request::tick(stamp), false),
+            (Request::tick(timestamp), false),
             (Request::raise_level(Level::HIGHEST), false),
         ];
         for (request, expected) in requests {
@@ -112,7 +113,8 @@ mod tests {
         }
 
         let piece = Maintenance::Piece { upload: 1, nth: 0, is_last: true, bytes: "x".into() };
-        let entries: [(Maintenance, _); 2] = [(piece, true), (Maintenance::Stall(stamp), false)];
+        let entries: [(Maintenance, _); 2] =
+            [(piece, true), (Maintenance::Stall(timestamp), false)];
         for (entry, expected) in entries {
             assert_eq!(is_of_client(&codec::encode(&entry).unwrap()), expected, "{entry:?}");
         }

@@ -4,7 +4,7 @@
 //! also carry the pieces of a request above 8 MiB, record the limits that are derived from the members' memory and
 //! disks, and evict keys. Their first byte differs from the first byte of a request, so no client can forge one.
 
-use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::clock::Timestamp;
 use oarlock_keyspace::eviction::Choice;
 use oarlock_keyspace::{Bytes, Level};
 use oarlock_rpc::codec::Wire;
@@ -25,7 +25,7 @@ pub enum Maintenance<B = Bytes> {
     /// At the time of this timestamp, writes were still blocked behind one slow command. Clients could therefore
     /// neither acknowledge popped elements nor renew locks. Applying the entry extends the leases of those elements,
     /// and pauses key expiry.
-    Stall(Stamp),
+    Stall(Timestamp),
     /// Resumes key expiry after a `Stall`. The writes that were blocked behind the slow command, such as lock renewals,
     /// precede this entry in the log.
     Resume,

@@ -12,7 +12,7 @@
 //! | [`Action::RaiseLevel`] | one [`Op::RaiseLevel`], as the whole of an entry without a sequence number |
 //! | the batch | then an [`Op::Batch`] |
 //! | the callers | then an [`Op::Callers`] |
-//! | the stamp | last an [`Op::Stamp`], in a log entry only |
+//! | the timestamp | last an [`Op::Timestamp`], in a log entry only |
 //!
 //! A clerk builds its own list, so it can put one of these special operations at a position where it has no special
 //! meaning. Such a *stray* operation is treated as an ordinary operation of [`Action::Execute`], and the store answers
@@ -25,7 +25,7 @@
 mod metadata;
 
 pub(crate) use oarlock_front_end::REQUEST_BYTES_MAX;
-use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::clock::Timestamp;
 use oarlock_keyspace::{Answer, Answers, Batch, Bytes, Callers, Level, Op, OpError, Protocol};
 use oarlock_raft::{EntryId, PeerId};
 use oarlock_rpc::Method;
@@ -81,14 +81,19 @@ const CALL_OVERHEAD_BYTES: usize = 64;
 
 impl<B> Request<B> {
     /// An entry that only advances the replicated clock. It has no session.
-    pub fn tick(stamp: Stamp) -> Self {
-        Self { client: NO_CLIENT, seq: 0, acked_below: 0, ops: vec![Op::Stamp(Box::new(stamp))] }
+    pub fn tick(timestamp: Timestamp) -> Self {
+        Self {
+            client: NO_CLIENT,
+            seq: 0,
+            acked_below: 0,
+            ops: vec![Op::Timestamp(Box::new(timestamp))],
+        }
     }
 
     /// Appends the leader's time as a last operation. The state machine advances its clock before
-    /// it executes the other operations, and gives no answer for the stamp.
-    pub fn stamp(&mut self, stamp: Stamp) {
-        self.ops.push(Op::Stamp(Box::new(stamp)));
+    /// it executes the other operations, and gives no answer for the timestamp.
+    pub fn timestamp(&mut self, timestamp: Timestamp) {
+        self.ops.push(Op::Timestamp(Box::new(timestamp)));
     }
 
     /// The client's sequence number for the request.
@@ -165,7 +170,7 @@ impl ServiceRequest {
     /// The method by which to send the request. A request whose answer may be long uses the bulk
     /// connection, so that it delays no other call.
     pub(crate) fn method(&self) -> Method {
-        if self.takes_turn() || (self.is_read() && self.may_have_long_answer()) {
+        if self.takes_slow_slot() || (self.is_read() && self.may_have_long_answer()) {
             return Method::bulk(KV_REQUEST.name);
         }
         KV_REQUEST
@@ -244,7 +249,7 @@ fn is_read_index_question(ops: &[Op]) -> bool {
 }
 
 impl<B> Action<B> {
-    /// The action of a list that has neither batch nor stamp.
+    /// The action of a list that has neither batch nor timestamp.
     fn from_list(mut ops: Vec<Op<B>>) -> Self {
         let is_alone = ops.len() == 1;
         match ops.pop_if(|op| is_alone && matches!(op, Op::Sharded { .. })) {
@@ -273,7 +278,7 @@ impl<B> ServiceRequest<B> {
     pub(crate) fn from_entry(mut entry: Request<B>) -> Self {
         let may_raise = entry.number() == 0 && entry.ops.len() == 1;
         let is_taken = |op: &mut Op<B>| match op {
-            Op::Stamp(_) => true,
+            Op::Timestamp(_) => true,
             Op::RaiseLevel { .. } => may_raise,
             _ => false,
         };
@@ -281,7 +286,7 @@ impl<B> ServiceRequest<B> {
         let last = entry.ops.pop_if(is_taken);
         let mut request = Self::from_list(entry);
         match last {
-            Some(Op::Stamp(stamp)) => request.stamp = Some(*stamp),
+            Some(Op::Timestamp(timestamp)) => request.timestamp = Some(*timestamp),
             Some(Op::RaiseLevel { level, release }) => {
                 request.action = Action::RaiseLevel { level, release };
             }
@@ -313,12 +318,12 @@ impl<B> ServiceRequest<B> {
             action,
             batch,
             callers,
-            stamp: None,
+            timestamp: None,
             admitted_at: None,
         }
     }
 
-    /// The length of the request's list without the callers and the stamp.
+    /// The length of the request's list without the callers and the timestamp.
     pub(crate) fn list_len(&self) -> usize {
         self.action_len() + usize::from(self.batch.is_some())
     }
@@ -358,22 +363,28 @@ impl ServiceRequest {
 
     /// The bytes of this request as a log entry.
     pub(crate) fn encode(&self) -> Result<Vec<u8>, CodecError> {
-        self.encode_stamped(self.stamp)
+        self.encode_with_timestamp(self.timestamp)
     }
 
-    /// The same with another `stamp`, so that a leader need not copy the request.
-    pub(crate) fn encode_stamped(&self, stamp: Option<Stamp>) -> Result<Vec<u8>, CodecError> {
-        codec::encode_as::<AnyLength>(&self.as_request(stamp))
+    /// The same with another `timestamp`, so that a leader need not copy the request.
+    pub(crate) fn encode_with_timestamp(
+        &self,
+        timestamp: Option<Timestamp>,
+    ) -> Result<Vec<u8>, CodecError> {
+        codec::encode_as::<AnyLength>(&self.as_request(timestamp))
     }
 
     /// Encodes this request as a forwarded [`KvCall`].
     pub(crate) fn encode_forwarded(&self) -> Result<Vec<u8>, CodecError> {
-        codec::encode_as::<AnyLength>(&(Some(Forwarded::default()), self.as_request(self.stamp)))
+        codec::encode_as::<AnyLength>(&(
+            Some(Forwarded::default()),
+            self.as_request(self.timestamp),
+        ))
     }
 
     /// A value that serializes like a [`Request`], without copying the operations.
-    fn as_request(&self, stamp: Option<Stamp>) -> impl Serialize {
-        (self.client, self.seq(), self.acked_below, List { request: self, stamp })
+    fn as_request(&self, timestamp: Option<Timestamp>) -> impl Serialize {
+        (self.client, self.seq(), self.acked_below, List { request: self, timestamp })
     }
 }
 
@@ -392,10 +403,10 @@ impl From<Request> for ServiceRequest {
 impl From<ServiceRequest> for Request {
     fn from(request: ServiceRequest) -> Self {
         let seq = request.seq();
-        let ServiceRequest { client, acked_below, action, batch, callers, stamp, .. } = request;
+        let ServiceRequest { client, acked_below, action, batch, callers, timestamp, .. } = request;
         let mut ops = with_batch(action.into_ops(), batch);
         ops.extend(callers.map(Op::Callers));
-        ops.extend(stamp.map(|stamp| Op::Stamp(Box::new(stamp))));
+        ops.extend(timestamp.map(|timestamp| Op::Timestamp(Box::new(timestamp))));
         Self { client, seq, acked_below, ops }
     }
 }
@@ -403,16 +414,16 @@ impl From<ServiceRequest> for Request {
 /// Has the encoding of the list of operations in a [`Request`].
 struct List<'a> {
     request: &'a ServiceRequest,
-    stamp: Option<Stamp>,
+    timestamp: Option<Timestamp>,
 }
 
 impl Serialize for List<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { request: ServiceRequest { action, .. }, stamp, .. } = self;
+        let Self { request: ServiceRequest { action, .. }, timestamp, .. } = self;
         let metadata = [
             self.request.batch.as_ref().map(Metadata::Batch),
             self.request.callers.as_ref().map(Metadata::Callers),
-            stamp.as_ref().map(Metadata::Stamp),
+            timestamp.as_ref().map(Metadata::Timestamp),
         ];
         let len = self.request.action_len() + metadata.iter().flatten().count();
         let mut list = serializer.serialize_seq(Some(len))?;
@@ -432,7 +443,7 @@ impl Serialize for List<'_> {
 }
 
 impl<'a> Work<'a, Bytes> {
-    /// Reads a borrowed list of operations that has neither callers nor a stamp.
+    /// Reads a borrowed list of operations that has neither callers nor a timestamp.
     pub(crate) fn from_list(list: &'a [Op]) -> Self {
         match Batch::split(list) {
             ([Op::Sharded { call, .. }], batch) => {

@@ -15,11 +15,8 @@
 //! | in the code | meaning |
 //! |---|---|
 //! | level | the *feature level*: the version of what a group's log entries do |
-//! | stamp | the leader's timestamp in a log entry; a *tick* is an entry that has only a timestamp |
-//! | note | request metadata: the batch layout, the callers and the timestamp |
-//! | trial, turn | in released names such as `Batch::trial` and `Batch::takes_turn`: a *fast attempt* with a small budget, and one use of the *slow-command slot* |
+//! | tick | a log entry that has only a timestamp |
 //! | first group | group 1, which holds the settings, the users and the list of the other groups |
-//! | news | in `Kv.News` and `StateMachine::take_news`: the events in a replica's change feed |
 //! | end | the client side of an RPC connection |
 //!
 //! # Modules

@@ -108,7 +108,7 @@ impl Node {
     pub(crate) fn keep_time(&self, first_group: Option<&Raft>) {
         let executor = &self.queue.executor;
         let wake_queue = || self.queue.wake();
-        let before_tick = |stamp| executor.note_inherited_stall(stamp);
+        let before_tick = |timestamp| executor.note_inherited_stall(timestamp);
         executor.timekeeper.run(self.me, &self.replicated, first_group, wake_queue, before_tick);
     }
 

@@ -61,9 +61,9 @@
 //! unrelated to the front end's memory permits and to the applier's permit for large work.
 //!
 //! A command normally runs first as a *fast attempt* with a small work budget. If a Redis client's command exceeds that
-//! budget, it returns to its front end, which resends it in a batch that [asks for the slot](Batch::takes_turn). Other
+//! budget, it returns to its front end, which resends it in a batch that [asks for the slot](Batch::takes_slow_slot). Other
 //! requests that may be slow, such as a clerk's, have no front end. For those, this queue makes the [fast
-//! attempt](Batch::trial), and then claims the slot itself.
+//! attempt](Batch::fast_attempt), and then claims the slot itself.
 //!
 //! A front end's request above about 8 MiB skips the fast attempt, and waits for the slot from the start. It counts as a
 //! slow command in every rule on this page.
@@ -89,7 +89,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
-use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::clock::Timestamp;
 use oarlock_keyspace::{Answer, Batch, OpError};
 use oarlock_raft::EntryId;
 use parking_lot::Mutex;
@@ -100,7 +100,7 @@ use crate::service::executor::Executor;
 use crate::service::in_doubt::{READ_WAIT_MAX, WritesInDoubt};
 use crate::service::messages::{KvReply, REQUEST_BYTES_MAX};
 use crate::service::request::{RequestOutcome, Scheduling, ServiceRequest};
-use crate::service::timekeeper::NoStamp;
+use crate::service::timekeeper::NoTimestamp;
 use crate::service::timing::{QUEUE_WAIT_MAX, TICK};
 
 /// The reasons why a request waits in the queue. Each variant also says what ends the wait. In any case, the wait ends
@@ -138,7 +138,7 @@ enum Wait {
 /// The result of [`RequestQueue::check`].
 enum Verdict {
     /// Execute the request at once, with this timestamp.
-    Run(Option<Stamp>),
+    Run(Option<Timestamp>),
     Wait(Wait),
     Reject(KvReply),
 }
@@ -312,13 +312,15 @@ impl RequestQueue {
         }
 
         // The timestamp comes last, so that it is the time of the append.
-        if !request.needs_time() && (is_read || !timekeeper.must_stamp(request.ops())) {
+        if !request.needs_time() && (is_read || !timekeeper.must_timestamp(request.ops())) {
             return Verdict::Run(None);
         }
-        match self.executor.leader_term().map(|term| timekeeper.stamp(term)) {
-            Ok(Ok(stamp)) => Verdict::Run(Some(stamp)),
-            Ok(Err(NoStamp::NotYet)) => Verdict::Wait(Wait::Clock),
-            Ok(Err(NoStamp::NoOtherClock)) => Verdict::Reject(KvReply::NotLeader { leader: None }),
+        match self.executor.leader_term().map(|term| timekeeper.timestamp(term)) {
+            Ok(Ok(timestamp)) => Verdict::Run(Some(timestamp)),
+            Ok(Err(NoTimestamp::NotYet)) => Verdict::Wait(Wait::Clock),
+            Ok(Err(NoTimestamp::NoOtherClock)) => {
+                Verdict::Reject(KvReply::NotLeader { leader: None })
+            }
             Err(not_leader) => Verdict::Reject(not_leader),
         }
     }
@@ -379,8 +381,8 @@ impl RequestQueue {
         }
 
         let reason = match self.check(&mut call, now) {
-            Verdict::Run(stamp) => {
-                call = self.run(call, stamp)?;
+            Verdict::Run(timestamp) => {
+                call = self.run(call, timestamp)?;
                 Wait::Upload
             }
             Verdict::Wait(reason) => reason,
@@ -423,7 +425,7 @@ impl RequestQueue {
 
     /// Serves `call` if it is a read, and otherwise appends it to the log. Returns the call unexecuted if it turns out
     /// to be too large for one log entry while another such request is being appended.
-    fn run(self: &Arc<Self>, mut call: Call, stamp: Option<Stamp>) -> Option<Call> {
+    fn run(self: &Arc<Self>, mut call: Call, timestamp: Option<Timestamp>) -> Option<Call> {
         if let Err(refusal) = self.executor.check_shard_command(&call.request) {
             (call.done)(refusal);
             return None;
@@ -432,7 +434,8 @@ impl RequestQueue {
         let is_fast_attempt = call.scheduling() == Scheduling::FastAttempt;
         let fast_attempt = is_fast_attempt.then(|| Arc::new(call.request.to_fast_attempt()));
         let attempt = Arc::clone(fast_attempt.as_ref().unwrap_or(&call.request));
-        let entry = (!attempt.is_read()).then(|| attempt.encode_stamped(stamp.or(attempt.stamp)));
+        let entry = (!attempt.is_read())
+            .then(|| attempt.encode_with_timestamp(timestamp.or(attempt.timestamp)));
         call.needs_upload = matches!(&entry, Some(Ok(bytes)) if bytes.len() > REQUEST_BYTES_MAX);
         if call.needs_upload && self.is_uploading.swap(true, Ordering::SeqCst) {
             return Some(call);
@@ -451,8 +454,8 @@ impl RequestQueue {
         }
 
         match entry {
-            Some(entry) => self.executor.append(&attempt, entry, stamp, done),
-            None => self.executor.read(&attempt, stamp, done),
+            Some(entry) => self.executor.append(&attempt, entry, timestamp, done),
+            None => self.executor.read(&attempt, timestamp, done),
         }
         None
     }
@@ -470,7 +473,9 @@ impl RequestQueue {
         Box::new(move |reply| {
             drop(pending_read);
             let needs_slot = match &reply {
-                KvReply::Answers(answers) => Batch::trial().is_postponed_trial(answers),
+                KvReply::Answers(answers) => {
+                    Batch::fast_attempt().is_postponed_fast_attempt(answers)
+                }
                 // A fast attempt adds metadata to the request. The request may fit into a log entry without it, so
                 // retry it as a slow command.
                 KvReply::TooLarge => true,

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::clock::Timestamp;
 use oarlock_keyspace::commands::{DATA_COMMANDS, Flag, ReplySize};
 use oarlock_keyspace::{
     Answers, Batch, Bytes, Callers, Keyspace, Level, LogEntry, Op, check_supported,
@@ -29,12 +29,12 @@ pub struct ServiceRequest<B = Bytes> {
     pub(crate) acked_below: u64,
     /// What the group is asked to do.
     pub action: Action<B>,
-    /// Says which operations belong to which client, or marks the request as a [fast attempt](Batch::trial).
+    /// Says which operations belong to which client, or marks the request as a [fast attempt](Batch::fast_attempt).
     pub batch: Option<Batch>,
     /// The users whose permissions a node has checked for the operations, and the version of the ACL that it used.
     pub callers: Option<Callers>,
     /// The leader's timestamp. The state machine advances its clock to it before it executes the request.
-    pub(crate) stamp: Option<Stamp>,
+    pub(crate) timestamp: Option<Timestamp>,
     /// When the front end last knew that the request's clients were connected. The sender uses it to stop retrying a
     /// write whose clients may have disconnected. It is not transmitted.
     pub admitted_at: Option<Instant>,
@@ -156,13 +156,13 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
     }
 
     /// Whether the request is a batch that asks for the slow-command slot.
-    pub(crate) fn takes_turn(&self) -> bool {
-        self.batch.as_ref().is_some_and(|batch| batch.takes_turn)
+    pub(crate) fn takes_slow_slot(&self) -> bool {
+        self.batch.as_ref().is_some_and(|batch| batch.takes_slow_slot)
     }
 
     /// Whether the request only advances the clock.
     pub(crate) fn is_tick(&self) -> bool {
-        self.stamp.is_some() && self.number == 0 && self.work().is_empty()
+        self.timestamp.is_some() && self.number == 0 && self.work().is_empty()
     }
 
     /// Whether the request can bypass the log: it only reads, and has no sequence number.
@@ -181,7 +181,7 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
         !matches!(self.action, Action::RaiseLevel { .. }) && check_supported(self.ops()).is_ok()
     }
 
-    /// Whether the leader must stamp the request, even if no key has a deadline.
+    /// Whether the leader must timestamp the request, even if no key has a deadline.
     pub(crate) fn needs_time(&self) -> bool {
         self.calls_shard() || self.ops().iter().any(Op::needs_time)
     }
@@ -191,7 +191,7 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
     pub(crate) fn scheduling(&self) -> Scheduling {
         let is_unbounded = || self.calls_shard() || self.ops().iter().any(may_be_long);
         match &self.batch {
-            Some(batch) if batch.takes_turn => Scheduling::Slot,
+            Some(batch) if batch.takes_slow_slot => Scheduling::Slot,
             None if is_unbounded() => Scheduling::FastAttempt,
             _ => Scheduling::AtOnce,
         }
@@ -219,7 +219,7 @@ impl ServiceRequest {
             [Op::Command { words, .. }] => is_fast(words),
             _ => false,
         };
-        is_short && self.callers.is_some() && !self.takes_turn()
+        is_short && self.callers.is_some() && !self.takes_slow_slot()
     }
 
     /// [Checks the callers](Keyspace::check_callers) of the operations on the store.
@@ -229,9 +229,9 @@ impl ServiceRequest {
         }
     }
 
-    /// The same request as a [fast attempt](Batch::trial).
+    /// The same request as a [fast attempt](Batch::fast_attempt).
     pub(crate) fn to_fast_attempt(&self) -> Self {
-        Self { batch: Some(Batch::trial()), ..self.clone() }
+        Self { batch: Some(Batch::fast_attempt()), ..self.clone() }
     }
 }
 

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::Op;
-use oarlock_keyspace::clock::{Stamp, Timing};
+use oarlock_keyspace::clock::{Timestamp, Timing};
 use oarlock_raft::{PeerId, Raft, Replicated, Term};
 use oarlock_rpc::{Completion, End, codec};
 use oarlock_sync::threads::Thread;
@@ -49,7 +49,7 @@ const DOUBTING_POLLS_MAX: u32 = 5;
 /// So the other nodes must be reachable, and their connections just do not serve `Kv.Clock`.
 const UNANSWERED_POLLS_MAX: u32 = 20;
 
-/// A node's clock, shared between the threads that stamp requests and the clock thread.
+/// A node's clock, shared between the threads that timestamp requests and the clock thread.
 pub(crate) struct Timekeeper {
     /// The zero of monotonic time.
     started: Instant,
@@ -93,7 +93,7 @@ struct Polls {
     unanswered: u32,
     /// Whether a request is waiting for a timestamp. It is set when a timestamp is refused, and cleared when the queue
     /// is woken.
-    is_stamp_wanted: bool,
+    is_timestamp_wanted: bool,
 }
 
 impl Polls {
@@ -102,9 +102,9 @@ impl Polls {
     }
 }
 
-/// Why a leader cannot stamp a request.
+/// Why a leader cannot timestamp a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum NoStamp {
+pub(crate) enum NoTimestamp {
     /// It waits for the other nodes' clocks. The clock thread wakes the queue when that wait is over.
     NotYet,
     /// The group's first timestamp needs a reading from another node's clock, and no other node replies.
@@ -119,7 +119,7 @@ enum ClockTask {
     },
     /// Wake the leader's queue, because waiting requests can now either be timestamped or be rejected.
     WakeQueue,
-    Tick(Stamp),
+    Tick(Timestamp),
 }
 
 impl State {
@@ -139,19 +139,19 @@ impl State {
             || (*in_term > 0 && self.clock.is_sure_of_wall(now));
     }
 
-    fn may_stamp(&self, now: Now) -> bool {
+    fn may_timestamp(&self, now: Now) -> bool {
         let is_alone = self.is_first_group && self.polls.are_in_vain();
         NodeMistake::TrustsFoundersClock.is_made()
-            || (self.polls.is_wait_over && (is_alone || self.clock.may_stamp(now)))
+            || (self.polls.is_wait_over && (is_alone || self.clock.may_timestamp(now)))
     }
 
-    fn stamp(&mut self, term: Term, now: Now) -> Result<Stamp, NoStamp> {
+    fn timestamp(&mut self, term: Term, now: Now) -> Result<Timestamp, NoTimestamp> {
         self.note_leading(term);
-        if self.may_stamp(now) {
-            return Ok(self.clock.stamp(term, now));
+        if self.may_timestamp(now) {
+            return Ok(self.clock.timestamp(term, now));
         }
-        self.polls.is_stamp_wanted = true;
-        Err(if self.polls.are_in_vain() { NoStamp::NoOtherClock } else { NoStamp::NotYet })
+        self.polls.is_timestamp_wanted = true;
+        Err(if self.polls.are_in_vain() { NoTimestamp::NoOtherClock } else { NoTimestamp::NotYet })
     }
 
     /// When the next tick is due; `None` if none is needed.
@@ -160,9 +160,9 @@ impl State {
         Some(self.paused_until.max(now.monotonic + delay))
     }
 
-    /// When a request or a tick next needs a stamp; `Duration::MAX` if none does.
-    fn stamps_at(&self, now: Now) -> Duration {
-        if self.polls.is_stamp_wanted {
+    /// When a request or a tick next needs a timestamp; `Duration::MAX` if none does.
+    fn timestamps_at(&self, now: Now) -> Duration {
+        if self.polls.is_timestamp_wanted {
             now.monotonic
         } else {
             self.ticks_at(now).unwrap_or(Duration::MAX)
@@ -170,14 +170,15 @@ impl State {
     }
 
     fn polls_at(&self, now: Now) -> Duration {
-        let is_urgent = !self.may_stamp(now) && self.stamps_at(now) != Duration::MAX;
+        let is_urgent = !self.may_timestamp(now) && self.timestamps_at(now) != Duration::MAX;
         let interval = if is_urgent { RETRY_INTERVAL } else { POLL_INTERVAL };
         self.polls.last_at.map_or(Duration::ZERO, |last_at| last_at + interval)
     }
 
     fn next_task_at(&self, now: Now) -> Duration {
-        let stamps_at = if self.may_stamp(now) { self.stamps_at(now) } else { Duration::MAX };
-        stamps_at.min(self.polls_at(now))
+        let timestamps_at =
+            if self.may_timestamp(now) { self.timestamps_at(now) } else { Duration::MAX };
+        timestamps_at.min(self.polls_at(now))
     }
 
     /// Takes the task that is due, if one is.
@@ -186,8 +187,8 @@ impl State {
             self.polls.last_at = Some(now.monotonic);
             return Some(ClockTask::Poll { term: self.polls.term });
         }
-        if self.polls.is_stamp_wanted && (self.may_stamp(now) || self.polls.are_in_vain()) {
-            self.polls.is_stamp_wanted = false;
+        if self.polls.is_timestamp_wanted && (self.may_timestamp(now) || self.polls.are_in_vain()) {
+            self.polls.is_timestamp_wanted = false;
             return Some(ClockTask::WakeQueue);
         }
         if self.next_task_at(now) > now.monotonic {
@@ -196,7 +197,7 @@ impl State {
 
         // Only one tick is in flight at a time.
         self.paused_until = Duration::MAX;
-        Some(ClockTask::Tick(self.clock.stamp(self.leads_in?, now)))
+        Some(ClockTask::Tick(self.clock.timestamp(self.leads_in?, now)))
     }
 
     /// Records the start of a poll of the nodes `others`. The poll was scheduled in `term`, and is counted only if this
@@ -244,9 +245,9 @@ impl Timekeeper {
         });
     }
 
-    /// See [`NodeClock::must_stamp`].
-    pub(crate) fn must_stamp(&self, ops: &[Op]) -> bool {
-        self.state.lock().clock.must_stamp(ops)
+    /// See [`NodeClock::must_timestamp`].
+    pub(crate) fn must_timestamp(&self, ops: &[Op]) -> bool {
+        self.state.lock().clock.must_timestamp(ops)
     }
 
     /// Whether the replicated Unix time is still behind because of an outage, and this leader's first tick is about to
@@ -257,16 +258,16 @@ impl Timekeeper {
         !state.has_tick_failed && state.clock.is_from_before_outage(state.leads_in, self.now())
     }
 
-    /// A stamp with the current time. The caller has just seen that this node leads in `term`.
-    pub(crate) fn stamp(&self, term: Term) -> Result<Stamp, NoStamp> {
+    /// A timestamp with the current time. The caller has just seen that this node leads in `term`.
+    pub(crate) fn timestamp(&self, term: Term) -> Result<Timestamp, NoTimestamp> {
         let mut state = self.state.lock();
-        let stamp = state.stamp(term, self.now());
+        let timestamp = state.timestamp(term, self.now());
         drop(state);
-        if stamp.is_err() {
+        if timestamp.is_err() {
             // The next poll has become urgent.
             self.update(|_, _| ());
         }
-        stamp
+        timestamp
     }
 
     /// See [`NodeClock::report`].
@@ -287,16 +288,16 @@ impl Timekeeper {
         replicated: &Replicated<KvMachine>,
         first_group: Option<&Raft>,
         wake_queue: impl Fn(),
-        before_tick: impl Fn(Stamp),
+        before_tick: impl Fn(Timestamp),
     ) {
         Thread::checkpoint();
         while let Some(task) = self.wait_for_task() {
             match task {
                 ClockTask::Poll { term } => self.poll(me, term, replicated.raft(), first_group),
                 ClockTask::WakeQueue => wake_queue(),
-                ClockTask::Tick(stamp) if replicated.leader() == (stamp.term, Some(me)) => {
-                    before_tick(stamp);
-                    self.submit_tick(replicated, &Request::tick(stamp));
+                ClockTask::Tick(timestamp) if replicated.leader() == (timestamp.term, Some(me)) => {
+                    before_tick(timestamp);
+                    self.submit_tick(replicated, &Request::tick(timestamp));
                 }
                 // This node has stepped down. Ticks stay paused until `set_leader` is called.
                 ClockTask::Tick(_) => {}

@@ -133,11 +133,11 @@ impl Watcher<'_> {
         }
 
         if stalled_for.min(noted_for) >= STALL_ENTRY_INTERVAL
-            && let Ok(stamp) = executor.timekeeper.stamp(status.term)
+            && let Ok(timestamp) = executor.timekeeper.timestamp(status.term)
         {
             self.grace.note_stall(now);
             workload.has_noted_stall.store(true, Ordering::Relaxed);
-            executor.append_maintenance(&Maintenance::Stall(stamp), || ());
+            executor.append_maintenance(&Maintenance::Stall(timestamp), || ());
         }
 
         if Arc::strong_count(&self.maintenance_in_flight) == 1 {

@@ -23,7 +23,7 @@ fn machine() -> KvMachine {
 /// Executes `op` in a batch, behind `others` wasteful clients.
 fn answer(machine: &mut KvMachine, index: u64, op: &Op, others: usize) -> Answer {
     let mut batch = Batch::default();
-    batch.takes_turn = others == 0;
+    batch.takes_slow_slot = others == 0;
     (0..=others).for_each(|_| batch.push(1, false));
 
     let mut ops = vec![Op::eval_read_only::<&str>(WASTEFUL, &[], &[]); others];

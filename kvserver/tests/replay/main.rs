@@ -53,7 +53,7 @@ fn replay(
     for nth in 1..=entries {
         let monotonic = Duration::from_millis(37 * nth);
         let now = Now { monotonic, wall: Duration::from_secs(2_000_000_000) + monotonic };
-        machine.apply_at(2 * nth, Request::tick(NodeClock::default().stamp(1, now))).unwrap();
+        machine.apply_at(2 * nth, Request::tick(NodeClock::default().timestamp(1, now))).unwrap();
 
         let ops = next_entry(&mut generator);
         let answers = machine.execute_at(2 * nth + 1, &ops);

@@ -24,7 +24,7 @@ pub(crate) fn send(scene: &mut Scene, client: Client, transaction: &str) -> Stri
     let mut ops: Vec<_> = transaction.split("; ").map(command).collect();
     let last = ops.len() - 1;
     let mut batch = Batch::default();
-    batch.takes_turn = true;
+    batch.takes_slow_slot = true;
     batch.push_client(ops.len(), std::slice::from_ref(&(0..ops.len())), flags);
     ops.push(Op::Batch(batch));
     show(&scene.send(Sent::Alone, ops)[last])

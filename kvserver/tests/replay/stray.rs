@@ -50,7 +50,7 @@ fn op_of(kind: u64, index: u64, level: Level) -> Op {
         1 => Op::Get { key: "count".into() },
         2 => Op::Sharded { writes: false, call: "command".into() },
         3 => Request::raise_level(level).ops.remove(0),
-        4 => Op::Batch(Batch::trial()),
+        4 => Op::Batch(Batch::fast_attempt()),
         5 => {
             let mut batch = Batch::default();
             batch.push(1, false);
@@ -58,7 +58,9 @@ fn op_of(kind: u64, index: u64, level: Level) -> Op {
         }
         _ => {
             let time = Duration::from_millis(index);
-            Op::Stamp(Box::new(NodeClock::default().stamp(1, Now { monotonic: time, wall: time })))
+            Op::Timestamp(Box::new(
+                NodeClock::default().timestamp(1, Now { monotonic: time, wall: time }),
+            ))
         }
     }
 }

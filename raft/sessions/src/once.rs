@@ -232,8 +232,8 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
         Some(Box::new(FrozenOnce { horizon, sessions, machine }))
     }
 
-    fn take_news(&mut self) -> bool {
-        self.machine.take_news()
+    fn take_events(&mut self) -> bool {
+        self.machine.take_events()
     }
 
     fn is_watched(&self) -> bool {

@@ -239,7 +239,7 @@ impl<M: StateMachine> MachineSink<M> {
     /// its commit index at once, instead of with the next entries. A follower applies the next
     /// entries at once, instead of pausing between batches.
     fn cancel_delays_if_watched(&mut self, shared: &Shared) {
-        if self.served.machine.take_news() {
+        if self.served.machine.take_events() {
             drop(shared.step(Rules::announce_commit));
         }
         if self.served.machine.is_watched() {

@@ -268,7 +268,7 @@ pub trait StateMachine: Send + 'static {
     /// call. If so, a leader tells its followers at once that those commands are committed, without waiting for
     /// [`commit_news_delay`](crate::Options::commit_news_delay). The default returns false.
     #[doc(hidden)]
-    fn take_news(&mut self) -> bool {
+    fn take_events(&mut self) -> bool {
         false
     }
 

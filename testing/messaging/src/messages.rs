@@ -58,7 +58,7 @@ impl Messages {
     }
 
     /// Records that some subscriber has received message `number`.
-    pub fn record_delivery(&mut self, number: usize) {
+    pub fn record_lease(&mut self, number: usize) {
         self.0[number].is_delivered = true;
     }
 
@@ -253,7 +253,7 @@ mod tests {
         for number in [earlier, received, acknowledged] {
             messages.record_outcome(number, Outcome::Acknowledged(at(20)));
         }
-        messages.record_delivery(delivered_elsewhere);
+        messages.record_lease(delivered_elsewhere);
         let mut subscription = Subscription { confirmed_at: at(6), ..Subscription::new(at(5)) };
         messages.check_received(&mut subscription, received).unwrap();
 

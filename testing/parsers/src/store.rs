@@ -9,7 +9,7 @@ use oarlock_kvserver::resp::{BatchRequest, Done, Store};
 use oarlock_kvserver::sharding::{BatchDone, BatchResult, Maintenance};
 use oarlock_kvserver::{
     Answers, ApplyResult, Batch, ClientId, ExecuteError, KvMachine, Level, NodeClock, NodeRole,
-    NodeStatus, Now, Op, Request, Settings, Stamp,
+    NodeStatus, Now, Op, Request, Settings, Timestamp,
 };
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec::{self, CodecError};
@@ -40,15 +40,15 @@ impl Replica {
 
     /// The timestamp that a leader would give the next log entry. It is computed from the entry's index, so that a
     /// fuzzer input always has the same effect.
-    fn stamp(&self) -> Stamp {
+    fn timestamp(&self) -> Timestamp {
         let passed = ENTRY_INTERVAL * self.index as u32;
-        NodeClock::default().stamp(1, Now { monotonic: passed, wall: START + passed })
+        NodeClock::default().timestamp(1, Now { monotonic: passed, wall: START + passed })
     }
 
     /// Timestamps `request`, and applies it as the next entry. Fails if a leader would not append
     /// it.
     pub(crate) fn apply(&mut self, mut request: Request) -> Result<ApplyResult, CodecError> {
-        request.stamp(self.stamp());
+        request.timestamp(self.timestamp());
         let entry = codec::encode(&request)?;
         self.index += 1;
         self.machine.apply_entry_at(self.index, &entry.into())
@@ -63,7 +63,7 @@ impl Replica {
 
     /// Pauses expiry, as a leader does during a slow command.
     pub(crate) fn pause_expiry(&mut self) {
-        let stall: Maintenance = Maintenance::Stall(self.stamp());
+        let stall: Maintenance = Maintenance::Stall(self.timestamp());
         let entry = codec::encode(&stall).expect("the entry is short");
         self.index += 1;
         let result = self.machine.apply_entry_at(self.index, &entry.into());
@@ -71,7 +71,7 @@ impl Replica {
     }
 
     pub(crate) fn read(&self, ops: &[Op]) -> Answers {
-        self.machine.read_at(ops, &self.stamp())
+        self.machine.read_at(ops, &self.timestamp())
     }
 
     /// Checks that the collections are consistent, and that restoring a snapshot reproduces the
@@ -136,7 +136,7 @@ impl Store for SingleReplicaStore {
     fn execute_batch(&self, request: BatchRequest, done: BatchDone) {
         let BatchRequest { mut ops, batch, .. } = request;
         let done: Done = Box::new(|result| done(BatchResult::Whole(result)));
-        if batch.takes_turn && self.slow_commands == SlowCommands::Refused {
+        if batch.takes_slow_slot && self.slow_commands == SlowCommands::Refused {
             return done(Err(ExecuteError::Busy));
         }
         if self.replica.lock().machine.level() >= Batch::LEVEL {

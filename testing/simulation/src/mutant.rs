@@ -145,7 +145,7 @@ pub enum ServiceMutant {
     /// Snapshots do not record the feature level.
     SnapshotWithoutLevel,
     /// A pop creates no lease.
-    PopsWithoutDelivery,
+    PopsWithoutLease,
     /// A blocked client registers for wake-ups only after its first check has found the queue empty. It misses a job
     /// that arrives in between.
     JoinsAfterProbe,
@@ -173,7 +173,7 @@ impl ServiceMutant {
         Self::BatchesBeforeRaise,
         Self::ReplaysByHighestLevel,
         Self::SnapshotWithoutLevel,
-        Self::PopsWithoutDelivery,
+        Self::PopsWithoutLease,
         Self::JoinsAfterProbe,
         Self::LeavesWithItsTurn,
         Self::ProbesByWriting,
@@ -195,7 +195,7 @@ impl ServiceMutant {
     pub(crate) fn needs_queues(self) -> bool {
         matches!(
             self,
-            Self::PopsWithoutDelivery
+            Self::PopsWithoutLease
                 | Self::JoinsAfterProbe
                 | Self::LeavesWithItsTurn
                 | Self::ProbesByWriting

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use oarlock_kvserver::resp::Protocol;
-use oarlock_kvserver::{Answer, Batch, ClientId, KvCall, KvReply, Op, Request, Settlement};
+use oarlock_kvserver::{Answer, Batch, ClientId, KvCall, KvReply, LeaseUpdate, Op, Request};
 use oarlock_rpc::tcp::{Credentials, EndOptions, TcpEnd};
 use oarlock_rpc::{End as _, Method, codec};
 use redis::{Commands as _, FromRedisValue as _};
@@ -176,19 +176,19 @@ fn a_program_with_the_credential_settles_no_delivery_from_the_keys_of_others() {
     let receipts = [(1, "own-jobs"), (2, "secret-jobs")].map(|(seq, key)| {
         execute(&mut admin, &format!("RPUSH {key} job"));
         let mut batch = Batch::default();
-        batch.notes_deliveries = true;
+        batch.takes_leases = true;
         batch.push(1, false);
         match impostor
             .execute_all(seq, vec![command(&format!("BLPOP {key} 0"), true), Op::Batch(batch)])
         {
-            Answer::Delivered(delivered) => delivered.receipt,
+            Answer::Leased(leased) => leased.receipt,
             other => panic!("{other:?}"),
         }
     });
 
     execute(&mut admin, "ACL SETUSER app resetkeys ~own*");
     let [own, secret] =
-        receipts.map(|receipt| Op::Settle { receipt, settlement: Settlement::Confirm });
+        receipts.map(|receipt| Op::UpdateLease { receipt, update: LeaseUpdate::Ack });
     assert_eq!(impostor.execute(3, own), Answer::Integer(1));
     assert!(matches!(impostor.execute(4, secret), Answer::Error(_)));
 }

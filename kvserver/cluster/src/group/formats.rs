@@ -194,23 +194,23 @@ impl From<PhaseFormat> for Phase {
 struct StringCursor {
     copied_through: Option<Bytes>,
     is_copied: bool,
-    keys_stamp: u64,
-    sessions_stamp: u64,
+    keys_version: u64,
+    sessions_version: u64,
 }
 
 impl From<&Cursor> for StringCursor {
     fn from(cursor: &Cursor) -> Self {
-        let Cursor { is_copied, keys_stamp, sessions_stamp, .. } = *cursor;
+        let Cursor { is_copied, keys_version, sessions_version, .. } = *cursor;
         let copied_through = cursor.copied_through.as_ref().map(bytes_of);
-        Self { copied_through, is_copied, keys_stamp, sessions_stamp }
+        Self { copied_through, is_copied, keys_version, sessions_version }
     }
 }
 
 impl From<StringCursor> for Cursor {
     fn from(cursor: StringCursor) -> Self {
-        let StringCursor { is_copied, keys_stamp, sessions_stamp, .. } = cursor;
+        let StringCursor { is_copied, keys_version, sessions_version, .. } = cursor;
         let copied_through = cursor.copied_through.as_ref().map(key_of);
-        Self { copied_through, is_copied, keys_stamp, sessions_stamp, unfinished: None }
+        Self { copied_through, is_copied, keys_version, sessions_version, unfinished: None }
     }
 }
 

@@ -188,17 +188,17 @@ pub enum MoveProgress {
 ///
 /// A move first sends the *initial copy* of the records, in the store's order. Then it sends the *dirty* records, which
 /// clients have changed since the move began, in the order of their last change. Each change has a sequence number, its
-/// *stamp*. Client sessions that have changed may be included in any page.
+/// *version*. Client sessions that have changed may be included in any page.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
     /// The last record of the initial copy that has been sent.
     pub(crate) copied_through: Option<Key>,
     /// Whether the initial copy is finished.
     pub(crate) is_copied: bool,
-    /// The stamp of the last dirty key that has been sent.
-    pub(crate) keys_stamp: u64,
-    /// The stamp of the last session that has been sent.
-    pub(crate) sessions_stamp: u64,
+    /// The version of the last dirty key that has been sent.
+    pub(crate) keys_version: u64,
+    /// The version of the last session that has been sent.
+    pub(crate) sessions_version: u64,
     /// Set if the last record was too long for one page, and only its first pieces have been sent.
     pub(crate) unfinished: Option<Unfinished>,
 }
@@ -218,7 +218,7 @@ pub(crate) struct Unfinished {
     /// The sequence number of the record's last change at the time when those pieces were sent, or `None` if it had not
     /// changed during the move. If the number differs later, the record has changed again, and must be resent from its
     /// start.
-    pub(crate) stamp: Option<u64>,
+    pub(crate) version: Option<u64>,
 }
 
 /// The records and sessions between two cursors.

@@ -2,7 +2,7 @@
 //!
 //! Each log entry handles one page of records, so that no entry blocks the applier for long.
 
-use oarlock_kvserver::sharding::{DELIVERIES, Key, MovingRecord, MovingValue};
+use oarlock_kvserver::sharding::{Key, LEASES, MovingRecord, MovingValue};
 use oarlock_kvserver::{KvMachine, VALUE_BYTES_MAX};
 use oarlock_raft::Index;
 
@@ -56,8 +56,8 @@ impl Export<'_> {
     /// If the previous page ended in the middle of a long record, adds the next piece of that record. Nothing is added
     /// if the record has changed since. It is then in `dirty_keys`, and will be sent again from its beginning.
     fn add_unfinished(&mut self) {
-        if let Some(Unfinished { key, sent_bytes, stamp }) = self.to.unfinished.take()
-            && self.dirty_keys.stamp_of(&key) == stamp
+        if let Some(Unfinished { key, sent_bytes, version }) = self.to.unfinished.take()
+            && self.dirty_keys.version_of(&key) == version
             && let Some(value) = self.store.keyspace().moving_value(&key)
         {
             self.add(key, value, sent_bytes as usize);
@@ -71,7 +71,7 @@ impl Export<'_> {
         self.to.is_copied = true;
         for (key, value) in self.store.keyspace().moving_records(slots.clone(), after) {
             let key = key.to_key();
-            if self.dirty_keys.stamp_of(&key).is_some() {
+            if self.dirty_keys.version_of(&key).is_some() {
                 continue;
             }
             if self.budget.is_spent() {
@@ -90,11 +90,11 @@ impl Export<'_> {
 
     /// Adds the next dirty records while the budget lasts.
     fn add_dirty(&mut self) {
-        for (stamp, key) in self.dirty_keys.since(self.to.keys_stamp) {
+        for (version, key) in self.dirty_keys.since(self.to.keys_version) {
             if self.budget.is_spent() {
                 break;
             }
-            self.to.keys_stamp = stamp;
+            self.to.keys_version = version;
 
             if let Some(value) = self.store.keyspace().moving_value(key) {
                 self.add(key.clone(), value, 0);
@@ -113,8 +113,8 @@ impl Export<'_> {
         let piece = &rest[..rest.len().min(PIECE_BYTES_MAX)];
         if piece.len() < rest.len() {
             let sent_bytes = (offset + piece.len()) as u64;
-            let stamp = self.dirty_keys.stamp_of(&key);
-            self.to.unfinished = Some(Unfinished { key: key.clone(), sent_bytes, stamp });
+            let version = self.dirty_keys.version_of(&key);
+            self.to.unfinished = Some(Unfinished { key: key.clone(), sent_bytes, version });
         }
 
         self.budget.spend(key.bytes().len() + piece.len());
@@ -162,7 +162,7 @@ impl GroupData<'_> {
         let budget = PageBudget::new(page_bytes);
         let mut to = from.clone();
         let (sessions, has_all_sessions) =
-            self.sessions.export(slots, &mut to.sessions_stamp, budget.bytes_left);
+            self.sessions.export(slots, &mut to.sessions_version, budget.bytes_left);
 
         let mut export = Export { store: self.store, dirty_keys, budget, records: Vec::new(), to };
         export.add_unfinished();
@@ -172,7 +172,7 @@ impl GroupData<'_> {
         let mut backlog = 0;
         if export.to.is_copied {
             export.add_dirty();
-            backlog = dirty_keys.since(export.to.keys_stamp).count() as u64;
+            backlog = dirty_keys.since(export.to.keys_version).count() as u64;
         }
         let Export { records, to, .. } = export;
         stop_at_damage(self.store.keyspace().verify_spilled());
@@ -205,8 +205,8 @@ impl GroupData<'_> {
 
     /// Writes the records of `page` to the store, and imports its sessions.
     pub(crate) fn install(&mut self, mut page: Page) {
-        if mistake!(LeavesDeliveries) {
-            page.records.retain(|record| record.key.space() != DELIVERIES);
+        if mistake!(LeavesLeases) {
+            page.records.retain(|record| record.key.space() != LEASES);
         }
         if !mistake!(ReusesNumbers) {
             self.store.skip_collection_numbers(page.last_collection_number);

@@ -50,7 +50,7 @@ impl GroupState {
         let execute =
             || execute_owned(owned, ops, batch, |ops| store.execute_in(index, entry, ops));
         let is_postponed =
-            |answers: &Answers| batch.is_some_and(|batch| batch.is_postponed_trial(answers));
+            |answers: &Answers| batch.is_some_and(|batch| batch.is_postponed_fast_attempt(answers));
 
         // Record a clerk's request in the session table only if this group owns its slot. Otherwise the request is not
         // executed here, and the clerk will send it again with the same id.

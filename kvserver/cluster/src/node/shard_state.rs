@@ -292,11 +292,11 @@ fn alone(op: Op, batch: Option<&Batch>) -> Vec<Op> {
 /// Encodes `output` as the answer to a [`ShardCall`].
 ///
 /// A request is first tried with a small budget of work (a *fast attempt*). If it exceeded that budget, it must be run
-/// again as a slow command. The answer is then a plain `NeedsTurn` error rather than an encoded `output`, because the
+/// again as a slow command. The answer is then a plain `NeedsSlowSlot` error rather than an encoded `output`, because the
 /// store and its leader must recognise that case without decoding.
 fn encode_output(output: &ShardOutput, batch: Option<&Batch>) -> Answer {
-    if batch.is_some_and(|batch| batch.is_postponed_trial(output.answers())) {
-        return Answer::Error(OpError::NeedsTurn);
+    if batch.is_some_and(|batch| batch.is_postponed_fast_attempt(output.answers())) {
+        return Answer::Error(OpError::NeedsSlowSlot);
     }
     match codec::encode(output) {
         Ok(bytes) => Answer::Bytes(bytes.into()),

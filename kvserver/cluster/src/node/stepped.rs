@@ -144,7 +144,7 @@ impl ShardRequest {
     /// Like [`to_entry`](Self::to_entry), as a batch whose pops record leases on their elements.
     pub fn to_batch(&self, index: Index) -> oarlock_kvserver::Request {
         let mut batch = Batch::default();
-        batch.notes_deliveries = true;
+        batch.takes_leases = true;
         if let ShardCommand::Ops { ops, .. } = &self.0 {
             batch.push(ops.len(), false);
         }

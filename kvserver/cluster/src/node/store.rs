@@ -116,7 +116,7 @@ impl Store for NodeStore {
             counts.expired += other.expired;
             counts.expired_fields += other.expired_fields;
             counts.evicted += other.evicted;
-            counts.pending_deliveries += other.pending_deliveries;
+            counts.pending_leases += other.pending_leases;
             counts.returned_elements += other.returned_elements;
             counts.data_bytes_peak += other.data_bytes_peak;
         }

@@ -1,11 +1,11 @@
 //! Records the names of the keys that a log entry changes, for client-side caching (`CLIENT TRACKING`).
 //!
 //! The other records in `Activity` may omit a write that unblocks no client, but these include every write. A client
-//! that has enabled tracking is called a *tracker*. Changes are collected only on demand: while this node has trackers,
-//! or while another process that has trackers reads this replica's change feed.
+//! that has enabled tracking is called a *tracking client*. Changes are collected only on demand: while this node has tracking clients,
+//! or while another process that has tracking clients reads this replica's change feed.
 //!
-//! A request's metadata says which of its commands come from trackers. So the records also say which tracker made a
-//! write, and which keys a tracker's script has read.
+//! A request's metadata says which of its commands come from tracking clients. So the records also say which tracking client made a
+//! write, and which keys a tracking client's script has read.
 
 use std::mem;
 use std::num::NonZeroU64;
@@ -18,8 +18,8 @@ use crate::key::Key;
 /// Beyond this size, the changes of one entry become a [`Change::Everything`].
 const BYTES_MAX: usize = 4 << 20;
 
-/// The cluster-wide id of a *tracker*: a client that has enabled `CLIENT TRACKING`.
-pub type TrackerId = NonZeroU64;
+/// The cluster-wide id of a *tracking client*: a client that has enabled `CLIENT TRACKING`.
+pub type TrackingId = NonZeroU64;
 
 /// One effect of a log entry. As in Redis, a key stands for that name in all databases.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,9 +27,9 @@ pub type TrackerId = NonZeroU64;
 pub enum Change {
     /// The key was written, deleted, or removed because it had expired. The id is present if a tracking client made the
     /// write. The write may have been rolled back.
-    Written(Bytes, Option<TrackerId>),
-    /// A script of this tracker has read the key.
-    Read(Bytes, TrackerId),
+    Written(Bytes, Option<TrackingId>),
+    /// A script of this tracking client has read the key.
+    Read(Bytes, TrackingId),
     /// The group has gained or lost slots.
     SlotsMoved,
     /// Any key may have changed.
@@ -51,10 +51,10 @@ impl Change {
 pub struct Changes {
     /// Whether changes are recorded. The owner of the keyspace must then [take](Self::take) them after each entry.
     pub is_on: bool,
-    /// For each operation of the entry's batch, the tracker that has sent it.
-    pub trackers: Vec<Option<TrackerId>>,
-    /// The tracker whose operation is being executed.
-    tracker: Option<TrackerId>,
+    /// For each operation of the entry's batch, the tracking client that has sent it.
+    pub tracking_ids: Vec<Option<TrackingId>>,
+    /// The tracking client whose operation is being executed.
+    tracking_id: Option<TrackingId>,
     noted: Vec<Change>,
     bytes: usize,
 }
@@ -70,22 +70,22 @@ impl Changes {
     }
 
     /// Starts the command or transaction at this `position` of the batch, so that its changes are attributed to its
-    /// tracker.
+    /// tracking client.
     pub(crate) fn begin_unit(&mut self, position: usize) {
-        self.tracker = self.trackers.get(position).copied().flatten();
+        self.tracking_id = self.tracking_ids.get(position).copied().flatten();
     }
 
     pub(crate) fn note_write(&mut self, key: &Key) {
         if self.is_on && key.is_of_client() {
-            self.note(Change::Written(key.bytes().into(), self.tracker));
+            self.note(Change::Written(key.bytes().into(), self.tracking_id));
         }
     }
 
     /// Records that a script reads `keys`.
     #[cfg(feature = "scripts")]
     pub(crate) fn note_reads<'a>(&mut self, keys: impl Iterator<Item = &'a Bytes>) {
-        if let Some(tracker) = self.tracker {
-            keys.for_each(|key| self.note(Change::Read(key.clone(), tracker)));
+        if let Some(tracking_id) = self.tracking_id {
+            keys.for_each(|key| self.note(Change::Read(key.clone(), tracking_id)));
         }
     }
 

@@ -69,7 +69,7 @@ pub struct Context<'a> {
     pub(crate) is_from_front_end: bool,
     /// Whether a pop may put its elements under a lease, so that they return to their key unless the sender
     /// acknowledges them. This requires a sender that acknowledges leases, and a command outside a transaction.
-    pub(crate) notes_deliveries: bool,
+    pub(crate) takes_leases: bool,
     /// The ACL user whose permissions restrict the commands of a script, if there is one.
     pub(crate) user: Option<Arc<User>>,
 }

@@ -86,7 +86,7 @@ pub(crate) fn count_keys(data: &mut Database<'_>) -> Result<u64, OpError> {
 /// `FLUSHDB [SYNC | ASYNC]`
 fn flushdb(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     check_flush_mode(args)?;
-    context.data.drop_deliveries()?;
+    context.data.drop_leases()?;
     context.data.clear();
     Ok(Reply::ok())
 }
@@ -94,7 +94,7 @@ fn flushdb(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 /// `FLUSHALL [SYNC | ASYNC]`
 fn flushall(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     check_flush_mode(args)?;
-    context.data.drop_all_deliveries();
+    context.data.drop_all_leases();
     for db in 0..DATABASES {
         context.data.in_database(db, Database::clear);
     }

@@ -8,7 +8,7 @@
 //!    *fast attempt*, with a budget of about 5 ms.
 //! 2. A unit that exceeds its budget is rolled back. That is an error for the client only if the unit had the full
 //!    allowance. Otherwise the unit is *postponed*, together with the client's later commands, and the front end sends
-//!    them again in a batch that asks for the leader's slow-command slot (it [takes a turn](Batch::takes_turn)). Units
+//!    them again in a batch that asks for the leader's slow-command slot ([`Batch::takes_slow_slot`]). Units
 //!    for which the entry has no steps or reply space left are postponed too, but go into the next ordinary batch.
 //! 3. In a batch with that slot, units get the full allowance; in other batches, only an operation that cannot be
 //!    postponed does. The leader admits one such batch at a time, and serves the waiting requests between two of them
@@ -42,7 +42,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
         context,
         ops,
         fetched: 0,
-        takes_turn: batch.takes_turn,
+        takes_slow_slot: batch.takes_slow_slot,
         spent: Spent::default(),
         answers,
     };
@@ -52,7 +52,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
     let has_links = run.context.data.level() >= Batch::LEVEL_OF_LINKS;
     for LinkedPart { positions, is_transaction, follows, flags } in batch.linked_parts() {
         let Some((part, later)) = rest.split_at_checked(positions.len()) else { break };
-        run.context.notes_deliveries = batch.notes_deliveries && !is_transaction;
+        run.context.takes_leases = batch.takes_leases && !is_transaction;
         run.set_client(flags);
         if has_links && follows && run.answers.last().is_some_and(Answer::is_postponed) {
             run.answers.extend(repeat_n(Answer::Error(OpError::Deferred), part.len()));
@@ -62,7 +62,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
         rest = later;
     }
     // Any operations after those that the batch lists must stay atomic, so they are executed as one transaction.
-    run.context.notes_deliveries = false;
+    run.context.takes_leases = false;
     run.context.is_from_front_end = false;
     run.set_client(ClientFlags::default());
     run.execute_part(rest, true);
@@ -75,7 +75,7 @@ struct BatchRun<'a, 'b, B> {
     ops: &'a [Op<B>],
     /// The number of operations, from the start of `ops`, whose keys have been prefetched.
     fetched: usize,
-    takes_turn: bool,
+    takes_slow_slot: bool,
     /// The sum over all units so far, including those that were postponed.
     spent: Spent,
     answers: Vec<Answer>,
@@ -147,7 +147,8 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
         }
         let limits = data.budget.limits;
         data.budget = Budget::for_unit(allowance, data.rules(), limits, first).after(&self.spent);
-        let long = (self.takes_turn && allowance == Allowance::Full).then(|| data.begin_long(unit));
+        let long =
+            (self.takes_slow_slot && allowance == Allowance::Full).then(|| data.begin_long(unit));
 
         // Only a transaction needs a savepoint here. A single command charges its budget before it writes, so it fails
         // without any effect, and a script makes its own savepoint.
@@ -174,7 +175,7 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
         let error = Answer::Error(exceeded_limit(self.answers.last()));
         self.answers.truncate(first);
         match allowance {
-            Allowance::FastAttempt => Err(OpError::NeedsTurn),
+            Allowance::FastAttempt => Err(OpError::NeedsSlowSlot),
             Allowance::Minimal => Err(OpError::Deferred),
             Allowance::Full | Allowance::Shared => {
                 self.answers.extend(repeat_n(error, unit.len()));
@@ -187,7 +188,7 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
         match unit {
             [op] if !op.can_be_postponed() => Allowance::Full,
             _ if self.context.data.is_brief || self.spent.ends_batch() => Allowance::Minimal,
-            _ if self.takes_turn => Allowance::Full,
+            _ if self.takes_slow_slot => Allowance::Full,
             _ => Allowance::FastAttempt,
         }
     }

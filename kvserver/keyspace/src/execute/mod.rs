@@ -25,11 +25,11 @@ use crate::commands::{
     CommandError, CommandResult, Context, DATA_COMMANDS, DataCommand, Flag, Group, RunningArguments,
 };
 use crate::database::Database;
-use crate::deliveries::record::DeliveryRecording;
 use crate::key::DATABASES;
+use crate::leases::record::LeaseRecording;
 use crate::level::UnknownLevel;
 use crate::level::three::refusal::refusal;
-use crate::operation::{Answer, Answers, Batch, ClientFlags, Delivered, Op, OpError, Protocol};
+use crate::operation::{Answer, Answers, Batch, ClientFlags, Leased, Op, OpError, Protocol};
 use crate::reply::Reply;
 
 /// Why this build cannot execute an entry of the log.
@@ -105,7 +105,7 @@ pub fn execute_in_batch<B: AsRef<[u8]>>(
         full: None,
         client: ClientFlags::default(),
         is_from_front_end: false,
-        notes_deliveries: false,
+        takes_leases: false,
         user: None,
     };
     let answers = match batch {
@@ -242,9 +242,9 @@ fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<
     context.data.db = 0;
     context.user = None;
 
-    match (answer, mem::take(&mut context.data.delivery_recording)) {
-        (Ok(Answer::Reply(reply)), DeliveryRecording::Done(receipt)) => {
-            Ok(Answer::Delivered(Box::new(Delivered { reply, receipt })))
+    match (answer, mem::take(&mut context.data.lease_recording)) {
+        (Ok(Answer::Reply(reply)), LeaseRecording::Done(receipt)) => {
+            Ok(Answer::Leased(Box::new(Leased { reply, receipt })))
         }
         (answer, _) => answer,
     }
@@ -344,15 +344,15 @@ fn run_command(
         let name = command.name;
         return Err(CommandError::new(format!("'{name}' may write, but was sent as a read")));
     }
-    if context.notes_deliveries && is_redelivered(&context.data, command) {
-        context.data.delivery_recording = DeliveryRecording::Wanted;
+    if context.takes_leases && is_redelivered(&context.data, command) {
+        context.data.lease_recording = LeaseRecording::Wanted;
     }
     let result = context.run(command, arguments);
-    if let Err(CommandError::Store(OpError::TooManyDeliveries)) = result
+    if let Err(CommandError::Store(OpError::TooManyLeases)) = result
         && let Some(wait) = command.wait_of(arguments)
     {
-        context.data.await_delivery_capacity(&arguments[wait.keys]);
-        if context.data.rules().reports_no_delivery_capacity {
+        context.data.await_lease_capacity(&arguments[wait.keys]);
+        if context.data.rules().reports_no_lease_capacity {
             return Ok(Outcome::Probe(Probe::NoRoom));
         }
         return Ok(Outcome::Reply(Reply::NullArray));

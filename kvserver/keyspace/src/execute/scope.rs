@@ -36,11 +36,11 @@ pub fn keys_of(op: &Op) -> Vec<&[u8]> {
         | Op::ScanKind { .. }
         | Op::Keys { .. }
         | Op::Index
-        | Op::Stamp(_)
+        | Op::Timestamp(_)
         | Op::Batch(_)
         | Op::Callers(_)
         | Op::Denied(_)
-        | Op::Settle { .. }
+        | Op::UpdateLease { .. }
         | Op::RaiseLevel { .. }
         | Op::Sharded { .. } => Vec::new(),
     }
@@ -65,7 +65,7 @@ pub fn scope_of(op: &Op) -> Result<Scope, OpError> {
             Ok(Scope::Slot(slot as u16))
         }
         Op::Watch { db: 1.., .. } | Op::Sharded { .. } => Err(OpError::NeedsOneGroup),
-        Op::Settle { receipt, .. } => Ok(Scope::Slot(receipt.slot())),
+        Op::UpdateLease { receipt, .. } => Ok(Scope::Slot(receipt.slot())),
         Op::RaiseLevel { .. } => Err(OpError::LeaderOnly),
         Op::Get { key } | Op::Put { key, .. } => Scope::from_keys([&**key]),
         _ => Scope::from_keys(keys_of(op)),

@@ -70,8 +70,8 @@ fn execute_without_command<B: AsRef<[u8]>>(
             let holds = data.meets(key.as_ref(), condition)?;
             integer(holds && data.expire(key.as_ref(), *expiry)?)
         }
-        Op::Settle { receipt, settlement } => {
-            integer(data.keyspace_mut().settle(*receipt, *settlement))
+        Op::UpdateLease { receipt, update } => {
+            integer(data.keyspace_mut().update_lease(*receipt, *update))
         }
         Op::Index => integer(data.index.saturating_add(data.keyspace().sharding.index_offset)),
         Op::Watch { db: DATABASES.., .. } => return Err(OpError::NoSuchDatabase),
@@ -86,7 +86,7 @@ fn execute_without_command<B: AsRef<[u8]>>(
         }
         // The state machine handles and removes these operations if they are at their expected position in a request.
         // Anywhere else they have no effect.
-        Op::Stamp(_) | Op::RaiseLevel { .. } | Op::Batch(_) | Op::Callers(_) => Answer::Nil,
+        Op::Timestamp(_) | Op::RaiseLevel { .. } | Op::Batch(_) | Op::Callers(_) => Answer::Nil,
         _ => unreachable!("the caller executes all other operations"),
     })
 }

@@ -28,13 +28,13 @@ use crate::clock::unix_time_in;
 use crate::collection::field_times::FieldTimes;
 use crate::collection::garbage::Garbage;
 use crate::key::{
-    CHUNKS, DATABASES, DELIVERIES, DELIVERY_GRACE, GARBAGE, Key, KeyRef, Kind, OVERDUE, Record,
-    SLOTS, Value, slot_begin, slot_positions,
+    CHUNKS, DATABASES, GARBAGE, Key, KeyRef, Kind, LEASE_GRACE, LEASES, OVERDUE, Record, SLOTS,
+    Value, slot_begin, slot_positions,
 };
 use crate::listing::Listing;
 
 /// The spaces whose records move with their slot, in ascending order.
-const MOVING_SPACES: [u8; 4] = [0, GARBAGE, DELIVERIES, CHUNKS];
+const MOVING_SPACES: [u8; 4] = [0, GARBAGE, LEASES, CHUNKS];
 
 /// The value of a record on its way to another group. `B` is the type of the bytes.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -153,9 +153,8 @@ impl Keyspace {
         };
 
         // A lease that was nacked has the deadline 0.
-        let has_grace = key.space() == DELIVERIES && deadline != Some(0);
-        let deadline =
-            if has_grace { deadline.max(self.number_in(DELIVERY_GRACE)) } else { deadline };
+        let has_grace = key.space() == LEASES && deadline != Some(0);
+        let deadline = if has_grace { deadline.max(self.number_in(LEASE_GRACE)) } else { deadline };
         let now = self.clock.millis();
         let millis_left =
             deadline.map(|it| unless_absolute(it, it.saturating_sub(now).saturating_add(1)));
@@ -193,30 +192,30 @@ impl Keyspace {
             let notes_changes = std::mem::take(&mut self.activity.changes.is_on);
             self.write_keeping_chunks(&key, value.map(|value| Value { changed, ..value }));
             self.activity.changes.is_on = notes_changes;
-        } else if key.space() == DELIVERIES {
-            self.write_delivery(&key, value);
+        } else if key.space() == LEASES {
+            self.write_lease(&key, value);
         } else {
             self.write_internal(&key, value);
         }
     }
 
-    /// The highest number that a collection or a delivery has had.
+    /// The highest number that a collection or a lease has had.
     #[doc(hidden)]
     pub fn last_collection_number(&self) -> u64 {
         self.last_collection_number
     }
 
-    /// Skips the numbers up to `last`, which another group has given to collections and deliveries.
+    /// Skips the numbers up to `last`, which another group has given to collections and leases.
     #[doc(hidden)]
     pub fn skip_collection_numbers(&mut self, last: u64) {
         self.last_collection_number = self.last_collection_number.max(last);
     }
 
-    /// The first database other than 0 that holds keys, or to which a delivery may return.
+    /// The first database other than 0 that holds keys, or to which a lease may return.
     #[doc(hidden)]
     pub fn other_database(&self) -> Option<u8> {
         let totals = self.tree.totals();
-        (1..DATABASES).find(|db| totals[*db].records > 0 || !self.deliveries_of(*db).is_empty())
+        (1..DATABASES).find(|db| totals[*db].records > 0 || !self.leases_of(*db).is_empty())
     }
 
     /// Makes the transactions that `WATCH` keys of `slots` fail. Keys that are watched from now on get numbers (see
@@ -252,9 +251,9 @@ impl Keyspace {
     /// Tells the keyspace which slots it holds.
     #[doc(hidden)]
     pub fn set_sharding(&mut self, sharding: Sharding) {
-        // Deliveries that have arrived may be overdue.
+        // Leases that have arrived may be overdue.
         if sharding.foreign_slots != self.sharding.foreign_slots {
-            self.first_delivery_deadline = 0;
+            self.first_lease_deadline = 0;
         }
         self.sharding = sharding;
     }

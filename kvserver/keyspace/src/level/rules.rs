@@ -52,10 +52,10 @@ pub struct Rules {
     pub expires_only_at_owner: bool,
     /// Whether a blocking pop reports it when the group has no capacity for a lease on the popped elements. If not, the
     /// pop replies as if it had found no element.
-    pub(crate) reports_no_delivery_capacity: bool,
+    pub(crate) reports_no_lease_capacity: bool,
     /// Whether the `Receipt` for a lease on popped elements includes the lease's `Terms`. Only then does a node report
     /// to the group that the client has reset its connection.
-    pub(crate) has_delivery_terms: bool,
+    pub(crate) has_lease_terms: bool,
     /// Whether queue workers can drain a full store. If so, a full store still moves elements between keys, and lets
     /// workers write somewhat beyond its limit. It also does not count the unfreed chunks of deleted collections
     /// towards its size.
@@ -126,8 +126,8 @@ pub(super) const RULES: Rules = Rules {
     scan_begin_steps_max: UNIT_WORK_STEPS_MAX,
     rolls_back_watches: true,
     expires_only_at_owner: true,
-    reports_no_delivery_capacity: true,
-    has_delivery_terms: true,
+    reports_no_lease_capacity: true,
+    has_lease_terms: true,
     can_drain_when_full: true,
     checks_growth_afterwards: true,
     keeps_absolute_times: true,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bytes::Bytes;
 use crate::operation::error::OpError;
-use crate::operation::receipt::Delivered;
+use crate::operation::receipt::Leased;
 
 /// The answer to one operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,8 +35,8 @@ pub enum Answer {
     Error(OpError),
     /// The reply to a command, in the Redis protocol.
     Reply(Bytes),
-    /// The reply to a pop in a batch that [records leases](crate::Batch::notes_deliveries).
-    Delivered(Box<Delivered>),
+    /// The reply to a pop in a batch that [records leases](crate::Batch::takes_leases).
+    Leased(Box<Leased>),
     /// Like [`Reply`](Self::Reply), but also says that the command or transaction has taken elements out of a store
     /// with a size limit. The front end then treats the client as a queue consumer. A client gets this variant only if
     /// its [flags](crate::ClientFlags) ask for it.
@@ -67,7 +67,7 @@ impl Answer {
             + match self {
                 Self::Nil | Self::Ok | Self::Integer(_) | Self::Error(_) => 0,
                 Self::Bytes(bytes) | Self::Reply(bytes) | Self::Taken(bytes) => bytes.len(),
-                Self::Delivered(delivered) => OVERHEAD + delivered.reply.len(),
+                Self::Leased(leased) => OVERHEAD + leased.reply.len(),
                 Self::List(items) => {
                     items.iter().map(|item| OVERHEAD + item.as_deref().map_or(0, <[u8]>::len)).sum()
                 }

@@ -11,7 +11,7 @@ use crate::operation::{Answer, Op};
 ///
 /// A request that has this metadata as its last operation is not atomic as a whole. Each command or transaction has its
 /// own limits, and the store may postpone it with [`Deferred`](crate::OpError::Deferred) or
-/// [`NeedsTurn`](crate::OpError::NeedsTurn). The metadata itself has no result.
+/// [`NeedsSlowSlot`](crate::OpError::NeedsSlowSlot). The metadata itself has no result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Batch {
@@ -19,12 +19,12 @@ pub struct Batch {
     parts: Vec<Part>,
     /// Whether the request asks for the *slow-command slot*: the leader's permission to run for a long time. The leader
     /// admits such requests one at a time.
-    pub takes_turn: bool,
-    /// Whether pops outside transactions record leases (*deliveries*), if the setting `redeliver-pops` covers that kind
+    pub takes_slow_slot: bool,
+    /// Whether pops outside transactions record leases, if the setting `redeliver-pops` covers that kind
     /// of pop. A lease keeps the popped elements until the client has received them.
     ///
-    /// The sender must then [settle](Op::Settle) each lease, or its elements return to their key.
-    pub notes_deliveries: bool,
+    /// The sender must then [ack or nack](Op::UpdateLease) each lease, or its elements return to their key.
+    pub takes_leases: bool,
 }
 
 /// Consecutive operations of one client: a transaction, or single commands.
@@ -107,19 +107,19 @@ impl Batch {
     #[doc(hidden)]
     pub const LEVEL_OF_LINKS: Level = Level::THREE;
 
-    /// The metadata for a fast attempt (*trial*) of an atomic request, such as one from the Rust client (the clerk). A
+    /// The metadata for a fast attempt of an atomic request, such as one from the Rust client (the clerk). A
     /// fast attempt runs the request with a small budget.
     ///
     /// The store either executes the whole request within a few milliseconds, or postpones it. The client's session
     /// does not record a postponed attempt as executed. So the leader can submit the same request again, this time as a
-    /// slow command (`takes_turn`).
-    pub fn trial() -> Self {
+    /// slow command (`takes_slow_slot`).
+    pub fn fast_attempt() -> Self {
         Self::default()
     }
 
-    /// Whether this is a [trial](Self::trial), and its `answers` say that it was postponed.
-    pub fn is_postponed_trial(&self, answers: &[Answer]) -> bool {
-        *self == Self::trial() && answers.first().is_some_and(Answer::is_postponed)
+    /// Whether this is a [fast attempt](Self::fast_attempt), and its `answers` say that it was postponed.
+    pub fn is_postponed_fast_attempt(&self, answers: &[Answer]) -> bool {
+        *self == Self::fast_attempt() && answers.first().is_some_and(Answer::is_postponed)
     }
 
     /// Records that the next `ops` operations belong to one client, and are a transaction or a pipeline of commands.

@@ -5,7 +5,7 @@ use std::iter::repeat_n;
 
 use serde::{Deserialize, Serialize};
 
-use crate::activity::changes::TrackerId;
+use crate::activity::changes::TrackingId;
 use crate::bytes::Bytes;
 
 /// The user of each operation of a request.
@@ -36,7 +36,7 @@ pub struct Caller {
     pub(crate) settings_changes: u64,
     pub(crate) login: LoginCheck,
     /// Set if the client caches values. It has no effect on the state.
-    pub tracker: Option<TrackerId>,
+    pub tracking_id: Option<TrackingId>,
 }
 
 /// What the store must check about a caller's login.
@@ -56,7 +56,7 @@ pub enum LoginCheck {
     /// The caller is a gateway that runs as a restricted user, and acks, nacks or extends a lease on popped elements.
     /// The user must have permission to change the key that the elements came from. Logs contain this variant from
     /// feature level 4 on.
-    Settlement,
+    LeaseUpdate,
 }
 
 impl Callers {
@@ -108,9 +108,9 @@ impl Callers {
         self.per_operation().map(|caller| Some(caller?.name.as_ref()))
     }
 
-    /// The tracker that has sent each operation.
-    pub fn trackers(&self) -> impl Iterator<Item = Option<TrackerId>> {
-        self.per_operation().map(|caller| caller?.tracker)
+    /// The tracking client that has sent each operation.
+    pub fn tracking_ids(&self) -> impl Iterator<Item = Option<TrackingId>> {
+        self.per_operation().map(|caller| caller?.tracking_id)
     }
 
     /// The caller of each operation.

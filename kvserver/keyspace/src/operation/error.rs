@@ -51,11 +51,11 @@ pub enum OpError {
     #[error("the batch was full")]
     Deferred,
     /// The operation is too slow for an ordinary batch. It needs a batch that has the leader's [permission to run for a
-    /// long time](crate::Batch::takes_turn), the slow-command slot.
+    /// long time](crate::Batch::takes_slow_slot), the slow-command slot.
     ///
     /// The front end sends it again in a batch that has the slot, so clients do not see this error.
     #[error("the command needs a turn of its own")]
-    NeedsTurn,
+    NeedsSlowSlot,
     /// The operations of a transaction together would write or copy too much. None had an effect.
     #[error(
         "its commands together would write or copy more than {UNIT_WORK_BYTES_MAX} bytes; nothing was done. Split it up"
@@ -89,7 +89,7 @@ pub enum OpError {
     #[error(
         "too many popped elements have not reached their clients yet; nothing was done. Send it again in a second"
     )]
-    TooManyDeliveries,
+    TooManyLeases,
     /// There are several groups, and a pattern of `SORT` could name keys of other slots.
     #[error(
         "BY and GET options of SORT denied in Cluster mode, unless the pattern has the {{tag}} of the \
@@ -139,7 +139,7 @@ pub enum OpError {
 impl OpError {
     /// Whether the operation was only postponed, and is to be sent again.
     pub fn is_postponement(self) -> bool {
-        matches!(self, Self::Deferred | Self::NeedsTurn)
+        matches!(self, Self::Deferred | Self::NeedsSlowSlot)
     }
 
     /// Whether the store denied the operation because it has a newer ACL than the node that admitted it.
@@ -177,7 +177,7 @@ impl OpError {
             Self::RightIsGone => "NOPERM",
             Self::OutOfMemory => "OOM",
             Self::DisksAreFull => "MISCONF",
-            Self::TooManyDeliveries => "TRYAGAIN",
+            Self::TooManyLeases => "TRYAGAIN",
             Self::WrongType => "WRONGTYPE",
             _ => "ERR",
         }

@@ -27,14 +27,14 @@ pub(crate) const UNIT_WORK_BYTES_MAX: usize = 128 << 20;
 /// The most time that one command or transaction may take, in steps of about 20 ns.
 pub(crate) const UNIT_WORK_STEPS_MAX: usize = 100_000_000;
 
-/// A group records no new lease (*delivery*) while it has this many lease records.
-pub(crate) const DELIVERIES_MAX: u64 = 1 << 16;
+/// A group records no new lease while it has this many lease records.
+pub(crate) const LEASES_MAX: u64 = 1 << 16;
 
 /// A group records no new lease while its lease records have this many bytes.
-pub(crate) const DELIVERY_BYTES_MAX: u64 = 80 << 20;
+pub(crate) const LEASE_BYTES_MAX: u64 = 80 << 20;
 
-/// This many bytes of `DELIVERY_BYTES_MAX` are reserved for pops that take at most [`SMALL_POP_BYTES_MAX`].
-pub(crate) const DELIVERY_BYTES_RESERVED: u64 = 16 << 20;
+/// This many bytes of `LEASE_BYTES_MAX` are reserved for pops that take at most [`SMALL_POP_BYTES_MAX`].
+pub(crate) const LEASE_BYTES_RESERVED: u64 = 16 << 20;
 pub(crate) const SMALL_POP_BYTES_MAX: usize = 64 << 10;
 
 /// The overhead that is charged to the reply limit for each answer, and for each item in an answer, in addition to its

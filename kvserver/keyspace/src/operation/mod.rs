@@ -25,14 +25,14 @@ pub use limits::{
     VALUE_BYTES_MAX,
 };
 pub(crate) use limits::{
-    DELIVERIES_MAX, DELIVERY_BYTES_MAX, DELIVERY_BYTES_RESERVED, SMALL_POP_BYTES_MAX,
-    UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX,
+    LEASE_BYTES_MAX, LEASE_BYTES_RESERVED, LEASES_MAX, SMALL_POP_BYTES_MAX, UNIT_WORK_BYTES_MAX,
+    UNIT_WORK_STEPS_MAX,
 };
 pub(crate) use receipt::CONFIRMATION_SECONDS_MAX;
-pub use receipt::{Confirmation, Delivered, Receipt, Settlement, Terms};
+pub use receipt::{Confirmation, LeaseUpdate, Leased, Receipt, Terms};
 
 use crate::bytes::Bytes;
-use crate::clock::Stamp;
+use crate::clock::Timestamp;
 use crate::level::Level;
 
 /// One operation on the store. An operation that names no database is on database 0.
@@ -206,7 +206,7 @@ pub enum Op<B = Bytes> {
     },
     /// The leader's timestamp, which the leader adds as the last operation of a request. A timestamp that a client
     /// sends has no effect.
-    Stamp(Box<Stamp>),
+    Timestamp(Box<Timestamp>),
     /// A call to one group of a sharded cluster. It is the only operation of its request.
     #[doc(hidden)]
     Sharded { writes: bool, call: B },
@@ -222,15 +222,15 @@ pub enum Op<B = Bytes> {
     },
     /// As the last operation of a request, marks the others as the commands of independent clients.
     Batch(Batch),
-    /// Acks, nacks or extends a lease on popped elements (a *delivery*). The result is an [`Answer::Integer`]: 1 if the
+    /// Acks, nacks or extends a lease on popped elements. The result is an [`Answer::Integer`]: 1 if the
     /// lease was still pending, and otherwise 0.
     ///
     /// The operation may be sent any number of times. No limit of a [`Batch`] or of `maxmemory` refuses it.
-    Settle {
-        /// From [`Answer::Delivered`].
+    UpdateLease {
+        /// From [`Answer::Leased`].
         receipt: Receipt,
         /// What becomes of the elements.
-        settlement: Settlement,
+        update: LeaseUpdate,
     },
     /// Like [`Op::Scan`], but returns only keys of the type with the number `kind`. Only the router of a sharded
     /// cluster creates this operation, from feature level 2 on.
@@ -401,7 +401,7 @@ impl<B> Op<B> {
     /// copy of its value in order to send it again.
     #[doc(hidden)]
     pub fn can_be_postponed(&self) -> bool {
-        !matches!(self, Self::Put { .. } | Self::Settle { .. })
+        !matches!(self, Self::Put { .. } | Self::UpdateLease { .. })
     }
 
     /// Whether the leader must add a timestamp to this operation's request, even if no key has a deadline.
@@ -414,7 +414,7 @@ impl<B> Op<B> {
                 | Self::TimeToLive { .. }
                 | Self::Command { .. }
                 | Self::Restricted { .. }
-                | Self::Stamp(_)
+                | Self::Timestamp(_)
                 | Self::Sharded { .. }
         )
     }

@@ -1,4 +1,4 @@
-//! The receipt by which a node refers to a lease (*delivery*) on the elements that a pop has taken for its client.
+//! The receipt by which a node refers to a lease on the elements that a pop has taken for its client.
 //!
 //! From feature level 3 on, a receipt also contains the lease's [`Terms`]. The Rust clients (clerks) of earlier
 //! releases decode receipts and send them back, so the format cannot grow. The terms are therefore stored in bits that
@@ -34,7 +34,7 @@ const _: () = assert!(CONFIRMATION_SECONDS_MAX + 1 < 1 << (u32::BITS - RECORDS_B
 pub struct Receipt {
     pub(crate) db: u8,
     slot: u16,
-    /// The number of the delivery's first record, and how many records it has.
+    /// The number of the lease's first record, and how many records it has.
     pub(crate) first: u64,
     records: u32,
 }
@@ -46,7 +46,7 @@ pub struct Receipt {
 #[non_exhaustive]
 pub struct Terms {
     pub confirmation: Confirmation,
-    /// Whether exactly these elements were already returned once by a [`Settlement::Reset`].
+    /// Whether exactly these elements were already returned once by a [`LeaseUpdate::Reset`].
     pub follows_reset: bool,
 }
 
@@ -84,13 +84,13 @@ impl Receipt {
     }
 
     pub(crate) fn with_terms(self, terms: Terms) -> Self {
-        assert!(self.records >> RECORDS_BITS == 0, "a delivery has {} records", self.records);
+        assert!(self.records >> RECORDS_BITS == 0, "a lease has {} records", self.records);
         let records = terms.confirmation.to_bits() << RECORDS_BITS | self.records;
         let follows_reset = if terms.follows_reset { FOLLOWS_RESET } else { 0 };
         Self { slot: self.slot | HAS_TERMS | follows_reset, records, ..self }
     }
 
-    /// The terms of the delivery; `None` if it was recorded at feature level 2.
+    /// The terms of the lease; `None` if it was recorded at feature level 2.
     #[doc(hidden)]
     pub fn terms(self) -> Option<Terms> {
         let confirmation = Confirmation::from_bits(self.records >> RECORDS_BITS);
@@ -98,7 +98,7 @@ impl Receipt {
         (self.slot & HAS_TERMS != 0).then_some(Terms { confirmation, follows_reset })
     }
 
-    /// How many records the delivery has.
+    /// How many records the lease has.
     pub(crate) fn records(self) -> u32 {
         if self.terms().is_some() { self.records % (1 << RECORDS_BITS) } else { self.records }
     }
@@ -112,25 +112,25 @@ impl Receipt {
 /// The result of a pop that has recorded a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Delivered {
+pub struct Leased {
     /// The reply to the command, in the Redis protocol.
     pub reply: Bytes,
-    /// For [`Op::Settle`](crate::Op::Settle).
+    /// For [`Op::UpdateLease`](crate::Op::UpdateLease).
     pub receipt: Receipt,
 }
 
-/// How a node settles a lease on popped elements.
+/// What a node does with a lease on popped elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub enum Settlement {
+pub enum LeaseUpdate {
     /// An ack: the client's machine has received the elements, so the store deletes the lease.
-    Confirm,
+    Ack,
     /// A nack: the client may not have received the elements, so they return to their key.
-    HandBack,
+    Nack,
     /// Extends the lease to ten seconds from now. Logs contain this from feature level 3 on.
     #[doc(hidden)]
-    Prolong,
-    /// Like `HandBack`, for a client that reset its connection after the reply had arrived.
+    Extend,
+    /// Like `Nack`, for a client that reset its connection after the reply had arrived.
     ///
     /// When these elements are popped again, the receipt of that pop says that they were already returned after a reset
     /// (`Terms::follows_reset`). Logs contain this variant from feature level 3 on.
@@ -138,4 +138,4 @@ pub enum Settlement {
     Reset,
 }
 
-impl Settlement {}
+impl LeaseUpdate {}

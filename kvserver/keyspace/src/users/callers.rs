@@ -21,7 +21,7 @@ impl User {
     pub fn as_caller(&self, settings_changes: u64, login: LoginCheck) -> Option<Caller> {
         let caller = || Caller {
             name: self.name().into(),
-            tracker: None,
+            tracking_id: None,
             made_at: self.made_at(),
             settings_changes,
             login,
@@ -39,7 +39,7 @@ impl Caller {
             made_at: u64::MAX,
             settings_changes: 0,
             login: LoginCheck::None,
-            tracker: None,
+            tracking_id: None,
         }
     }
 }
@@ -82,7 +82,8 @@ impl Keyspace {
     fn check_caller(&self, caller: &Caller, op: &mut Op) -> Result<(), OpError> {
         // A client that has received a popped element must be able to acknowledge it, even if the client has since lost
         // its permissions. Otherwise the element would be redelivered.
-        let is_trusted = matches!(op, Op::Settle { .. }) && caller.login != LoginCheck::Settlement;
+        let is_trusted =
+            matches!(op, Op::UpdateLease { .. }) && caller.login != LoginCheck::LeaseUpdate;
         if caller.settings_changes >= self.settings().changes() || is_trusted {
             return Ok(());
         }
@@ -94,13 +95,13 @@ impl Keyspace {
         let accepts_login = match caller.login {
             LoginCheck::None => true,
             LoginCheck::Anonymous => user.accepts(None),
-            LoginCheck::Certificate | LoginCheck::Settlement => user.is_on(),
+            LoginCheck::Certificate | LoginCheck::LeaseUpdate => user.is_on(),
         };
         if user.made_at() != caller.made_at || !accepts_login {
             return Err(OpError::LoginIsGone);
         }
 
-        if let Op::Settle { receipt, .. } = op {
+        if let Op::UpdateLease { receipt, .. } = op {
             let has_key = self.delivered_keys(*receipt).all(|key| user.may_change(key));
             return if has_key { Ok(()) } else { Err(OpError::RightIsGone) };
         }

@@ -75,7 +75,7 @@ fn equivalent_command(op: &Op) -> Result<Vec<Bytes>, Denial> {
         Op::MSetNx { .. } => ("msetnx", &[""]),
         Op::Expire { .. } => ("pexpire", &[]),
         Op::TimeToLive { .. } => ("pttl", &[]),
-        Op::Index | Op::IfUnchanged { .. } | Op::Batch(_) | Op::Settle { .. } => {
+        Op::Index | Op::IfUnchanged { .. } | Op::Batch(_) | Op::UpdateLease { .. } => {
             return Ok(Vec::new());
         }
         // The remaining operations are internal, and only nodes may send them.

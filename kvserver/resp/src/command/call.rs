@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::commands::{
     Arguments, Attempt, CommandError, DATA_COMMANDS, DataCommand, Finding, WaitingCall,
 };
-use oarlock_keyspace::{Answer, Batch, Bytes, Level, Op, OpError, Protocol, Settlement};
+use oarlock_keyspace::{Answer, Batch, Bytes, LeaseUpdate, Level, Op, OpError, Protocol};
 
 use super::error::Error;
 use super::parse::value_of;
@@ -159,7 +159,7 @@ fn sleep(
 /// acknowledges them.
 fn take(link: &mut dyn Link, op: &Op) -> Result<Answer, Error> {
     let mut batch = batch_of_one();
-    batch.notes_deliveries = true;
+    batch.takes_leases = true;
     execute_in_batch(op, batch, |op, batch| link.execute(op, Some(batch)))
 }
 
@@ -173,8 +173,8 @@ fn confirm(link: &mut dyn Link, answer: &Answer) {
     }
 
     // A failed confirmation may still take effect, so the caller must get the elements in any case.
-    if let Answer::Delivered(delivered) = answer {
-        let op = Op::Settle { receipt: delivered.receipt, settlement: Settlement::Confirm };
+    if let Answer::Leased(leased) = answer {
+        let op = Op::UpdateLease { receipt: leased.receipt, update: LeaseUpdate::Ack };
         if let Err(error) = link.execute(op, None) {
             log::warn!(target: "CLNT", "cannot acknowledge a pop, so its elements may be delivered again: {error}");
         }
@@ -198,7 +198,7 @@ pub(super) fn execute_in_batch(
 ) -> Result<Answer, Error> {
     loop {
         match send(op.clone(), batch.clone())? {
-            Answer::Error(OpError::NeedsTurn) => batch.takes_turn = true,
+            Answer::Error(OpError::NeedsSlowSlot) => batch.takes_slow_slot = true,
             Answer::Error(OpError::Deferred) => {}
             answer => return Ok(answer),
         }

@@ -13,7 +13,7 @@ use super::call::{self, Link, batch_of_one, execute_in_batch};
 use super::error::Error;
 use super::value::Value;
 use crate::error::ExecuteError;
-use crate::listeners::Waiter;
+use crate::listeners::BlockedClient;
 use crate::resp::{BatchRequest, Store};
 
 impl dyn Store {
@@ -24,19 +24,19 @@ impl dyn Store {
         &self,
         words: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Value, Error> {
-        call::run(&mut LocalLink { store: self, waiter: None }, words)
+        call::run(&mut LocalLink { store: self, blocked: None }, words)
     }
 
     /// Takes the first element of the list at `key`, as `BLPOP` does. Returns `None` if there is none within `timeout`.
     pub fn pop(&self, key: impl AsRef<[u8]>, timeout: Duration) -> Result<Option<Vec<u8>>, Error> {
-        call::pop(&mut LocalLink { store: self, waiter: None }, key.as_ref(), timeout)
+        call::pop(&mut LocalLink { store: self, blocked: None }, key.as_ref(), timeout)
     }
 }
 
 struct LocalLink<'a> {
     store: &'a dyn Store,
     /// The call's registration among the node's blocked clients, and the channel that wakes it.
-    waiter: Option<(Waiter, Receiver<()>)>,
+    blocked: Option<(BlockedClient, Receiver<()>)>,
 }
 
 struct ChannelWaker(Sender<()>);
@@ -76,17 +76,17 @@ impl Link for LocalLink<'_> {
         finding: Finding,
         deadline: Option<Instant>,
     ) -> Result<Option<Attempt>, Error> {
-        let Some((waiter, wakeups)) = &self.waiter else {
+        let Some((blocked, wakeups)) = &self.blocked else {
             let cannot_wait = || Error::unsupported("blocking", "this store has no listeners");
             let listeners = self.store.listeners().ok_or_else(cannot_wait)?;
             let (sender, wakeups) = bounded(1);
-            let (waiter, first) =
-                Waiter::join(listeners, call, false, Arc::new(ChannelWaker(sender)).into());
-            self.waiter = Some((waiter, wakeups));
+            let (blocked, first) =
+                BlockedClient::join(listeners, call, false, Arc::new(ChannelWaker(sender)).into());
+            self.blocked = Some((blocked, wakeups));
             return Ok(Some(first));
         };
 
-        let mut next = waiter.next_attempt(finding);
+        let mut next = blocked.next_attempt(finding);
         while next.is_none() {
             let is_woken = match deadline {
                 Some(deadline) => wakeups.recv_deadline(deadline).is_ok(),
@@ -95,14 +95,14 @@ impl Link for LocalLink<'_> {
             if !is_woken {
                 break;
             }
-            next = waiter.take_call();
+            next = blocked.take_call();
         }
         Ok(next)
     }
 
     fn set_taken(&mut self) {
-        if let Some((waiter, _)) = &mut self.waiter {
-            waiter.set_taken();
+        if let Some((blocked, _)) = &mut self.blocked {
+            blocked.set_taken();
         }
     }
 }

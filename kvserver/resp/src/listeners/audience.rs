@@ -33,7 +33,7 @@ pub struct Audience {
     pub is_additional_group: bool,
     /// The events of the current entry so far, for the change feed.
     events: EntryEvents,
-    /// Whether an entry that was applied since the last `take_news` has an event, such as a pub/sub
+    /// Whether an entry that was applied since the last `take_events` has an event, such as a pub/sub
     /// message, for which clients at other nodes may be waiting.
     has_events: bool,
     watched_entries_left: u32,
@@ -60,7 +60,7 @@ impl Audience {
         changes.is_on = self.listeners.caches.are_in_use()
             || self.change_feed.as_ref().is_some_and(|change_feed| change_feed.wants_changes());
         if changes.is_on {
-            changes.trackers = callers.into_iter().flat_map(Callers::trackers).collect();
+            changes.tracking_ids = callers.into_iter().flat_map(Callers::tracking_ids).collect();
         }
     }
 
@@ -72,9 +72,9 @@ impl Audience {
             self.watched_entries_left.saturating_sub(1)
         };
 
-        keyspace.note_room_for_deliveries();
+        keyspace.note_room_for_leases();
         let messages = keyspace.take_messages();
-        self.has_events |= keyspace.activity.has_news() || !messages.is_empty();
+        self.has_events |= keyspace.activity.has_events() || !messages.is_empty();
         self.events.messages.extend((!messages.is_empty()).then(|| messages.into()));
         self.events.positions.extend(keyspace.activity.awaitable_positions());
         self.events.has_flushed |= keyspace.activity.has_flushed();
@@ -146,8 +146,8 @@ impl Audience {
         }
     }
 
-    /// See [`StateMachine::take_news`](oarlock_raft::StateMachine::take_news).
-    pub fn take_news(&mut self) -> bool {
+    /// See [`StateMachine::take_events`](oarlock_raft::StateMachine::take_events).
+    pub fn take_events(&mut self) -> bool {
         mem::take(&mut self.has_events)
     }
 
@@ -215,7 +215,7 @@ mod tests {
             let op: Op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
             execute(Database::writing(&mut keyspace, 1, None), &[op]);
             audience.report(&mut keyspace);
-            assert_eq!(audience.take_news(), has_events, "{line}");
+            assert_eq!(audience.take_events(), has_events, "{line}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Client-side caching: which tracking clients (*trackers*) of this process cache which keys, and which of them a
+//! Client-side caching: which tracking clients of this process cache which keys, and which of them a
 //! change must invalidate.
 //!
 //! No change is missed, because a key enters the table of tracked keys before its read is sent. A
@@ -12,7 +12,7 @@
 //!
 //! A *fence* keeps invalidations in order with replies, by making a client wait until its node has
 //! processed the change feed up to the latest commit. There is a fence before a tracked read,
-//! before a tracker's `PING`, `INFO` or `CLIENT TRACKING`, and between any client's write of a
+//! before a tracking client's `PING`, `INFO` or `CLIENT TRACKING`, and between any client's write of a
 //! cached key and its reply (`resp/processor/fences.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
 
-use oarlock_keyspace::{Bytes, Change, TrackerId};
+use oarlock_keyspace::{Bytes, Change, TrackingId};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
@@ -40,7 +40,7 @@ pub struct Caches {
 
 #[derive(Default)]
 struct State {
-    members: BTreeMap<TrackerId, Member>,
+    members: BTreeMap<TrackingId, Member>,
     /// The tracked keys, each with the clients that cache it. The entries of a client that has
     /// stopped tracking are removed lazily, when their keys change or are evicted from the table.
     keys: TrackingTable,
@@ -96,7 +96,7 @@ impl Caches {
     /// Registers a tracking client that has no cached keys yet. `waker` must not block.
     pub(crate) fn join(
         self: &Arc<Self>,
-        id: TrackerId,
+        id: TrackingId,
         waker: Waker,
         limits: TableLimits,
     ) -> Cache {
@@ -136,20 +136,20 @@ impl Caches {
     }
 
     /// Whether a write to any of the `keys` would send an invalidation to some client. `writer` is the writing client's
-    /// tracker id, if it has one.
+    /// tracking id, if it has one.
     pub(crate) fn would_invalidate<'a>(
         &self,
         mut keys: impl Iterator<Item = &'a [u8]>,
-        writer: Option<TrackerId>,
+        writer: Option<TrackingId>,
     ) -> bool {
         let State { members, keys: tracked, prefixes, .. } = &*self.state.lock();
-        let is_told = |id: &TrackerId| {
+        let is_told = |id: &TrackingId| {
             members.get(id).is_some_and(|member| !member.skips_own_writes || writer != Some(*id))
         };
         keys.any(|key| {
             let by_prefix =
-                prefixes.prefixes_of(key).flat_map(|prefix| prefixes.trackers_of(prefix));
-            tracked.trackers_of(key).chain(by_prefix).any(is_told)
+                prefixes.prefixes_of(key).flat_map(|prefix| prefixes.tracking_ids_of(prefix));
+            tracked.tracking_ids_of(key).chain(by_prefix).any(is_told)
         })
     }
 
@@ -210,7 +210,7 @@ impl State {
         let is_large = table.len() > REMOVALS_MAX;
         let members = if table.len() == 0 { BTreeMap::new() } else { self.members.clone() };
         let name_keys = move || {
-            for (id, keys) in table.into_names_by_tracker() {
+            for (id, keys) in table.into_names_by_tracking_id() {
                 if let Some(member) = members.get(&id) {
                     member.tell(Invalidation::Keys(keys.into()));
                 }
@@ -229,9 +229,9 @@ impl State {
         }
     }
 
-    /// Invalidates `key` for its trackers. A `writer` that skips its own writes (`NOLOOP`) gets no invalidation and
+    /// Invalidates `key` for its tracking clients. A `writer` that skips its own writes (`NOLOOP`) gets no invalidation and
     /// stays in the table, since it may cache the value that it wrote.
-    fn invalidate(&mut self, key: &Bytes, writer: Option<TrackerId>) {
+    fn invalidate(&mut self, key: &Bytes, writer: Option<TrackingId>) {
         let mut shared = None;
         self.keys.retain(key, |id| {
             let Some(member) = self.members.get(id) else { return false };
@@ -248,7 +248,7 @@ impl State {
     /// Sends the invalidations for `BCAST` mode: one for each tracked prefix that matches a written key.
     fn broadcast(&self, changes: &[Change]) {
         // Each key maps to its writer, or to `None` if several clients wrote it.
-        let mut by_prefix: BTreeMap<&Bytes, BTreeMap<&Bytes, Option<TrackerId>>> = BTreeMap::new();
+        let mut by_prefix: BTreeMap<&Bytes, BTreeMap<&Bytes, Option<TrackingId>>> = BTreeMap::new();
         for change in changes {
             let Change::Written(key, writer) = change else { continue };
             for prefix in self.prefixes.prefixes_of(key) {
@@ -261,7 +261,7 @@ impl State {
         for (prefix, written) in by_prefix {
             let all: Arc<[Bytes]> = written.keys().copied().cloned().collect();
             let writers: BTreeSet<_> = written.values().flatten().collect();
-            for id in self.prefixes.trackers_of(prefix) {
+            for id in self.prefixes.tracking_ids_of(prefix) {
                 let member = &self.members[id];
                 let keys = if member.skips_own_writes && writers.contains(id) {
                     let written_by_others =
@@ -310,7 +310,7 @@ impl Drop for Demand {
 
 /// The tracking registration of one client. Dropping it stops the client's invalidations.
 pub(crate) struct Cache {
-    pub(crate) id: TrackerId,
+    pub(crate) id: TrackingId,
     pub(crate) invalidations: Arc<Invalidations>,
     prefixes: BTreeSet<Bytes>,
     demand: Demand,

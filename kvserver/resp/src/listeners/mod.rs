@@ -6,18 +6,18 @@
 //!
 //! # Blocking pops
 //!
-//! 1. The blocked client (a *waiter*) joins the queue of each of its keys. It then sends a *probe*: a read that tells
+//! 1. The blocked client joins the queue of each of its keys. It then sends a *probe*: a read that tells
 //!    whether the pop would find anything.
-//! 2. After each entry, the applier wakes as many waiters as the written keys have elements, the
+//! 2. After each entry, the applier wakes as many blocked clients as the written keys have elements, the
 //!    oldest first. If the node has no up-to-date replica, the thread that reads the change feed
-//!    wakes only the first waiter. A leader tells its followers about the commit of such an entry
+//!    wakes only the first blocked client. A leader tells its followers about the commit of such an entry
 //!    at once, instead of with its next message.
-//! 3. Each woken waiter sends its pop through the log. The pop records a lease on its elements. The
+//! 3. Each woken blocked client sends its pop through the log. The pop records a lease on its elements. The
 //!    event loop acknowledges the lease if the reply reaches the client, and otherwise returns the
-//!    elements to their key (`kvserver/keyspace/src/deliveries`).
+//!    elements to their key (`kvserver/keyspace/src/leases`).
 //!
-//! At its timeout, a waiter makes one more attempt, and replies nil only if that finds nothing.
-//! `waiters` explains why no wake-up is lost. A Rust program makes the same attempts from its own
+//! At its timeout, a blocked client makes one more attempt, and replies nil only if that finds nothing.
+//! `blocked_clients` explains why no wake-up is lost. A Rust program makes the same attempts from its own
 //! thread (`kvserver/src/command`), and for a remote Rust client (a *clerk*), a node keeps the
 //! client's place in the queue (`kvserver/src/service/waits`).
 //!
@@ -30,6 +30,7 @@
 
 #[doc(hidden)]
 pub mod audience;
+pub(crate) mod blocked_clients;
 pub(crate) mod caches;
 #[doc(hidden)]
 pub mod change_feed;
@@ -41,7 +42,6 @@ pub(crate) mod invalidations;
 pub(crate) mod monitor_buffers;
 pub(crate) mod selection;
 mod tracking_table;
-pub(crate) mod waiters;
 
 use std::cmp;
 use std::fmt;
@@ -53,20 +53,20 @@ use oarlock_keyspace::commands::{Attempt, AwaitedKey, Finding, WaitingCall};
 use oarlock_keyspace::{Keyspace, Message, Settings};
 use parking_lot::Mutex;
 
+use self::blocked_clients::{BlockedClientId, BlockedClients, Hold, Supply};
 use self::caches::Caches;
 use self::change_feed::EntryEvents;
 use self::feeds::{Broadcast, Feeds};
 use self::interest::InterestRegistry;
-use self::waiters::{Hold, Supply, WaiterId, Waiters};
 
 /// The blocked clients, subscribers and client-side caches of one node. The state machines of all its groups share this
 /// value.
 #[derive(Default)]
 pub struct Listeners {
     /// Wakers are called under this lock.
-    waiters: Mutex<Waiters<Waker>>,
+    blocked_clients: Mutex<BlockedClients<Waker>>,
     /// Lets the appliers skip the lock while no client is blocked.
-    has_waiters: AtomicBool,
+    has_blocked_clients: AtomicBool,
     /// The version (change count) of this node's copy of the cluster's settings, which include the
     /// ACL. The copy comes from the first Raft group.
     settings_changes: AtomicU64,
@@ -91,33 +91,35 @@ impl Listeners {
     /// Whether any client waits, subscribes or caches.
     #[doc(hidden)]
     pub fn is_in_use(&self) -> bool {
-        self.has_waiters.load(Ordering::SeqCst) || self.feeds.are_open() || self.caches.are_in_use()
+        self.has_blocked_clients.load(Ordering::SeqCst)
+            || self.feeds.are_open()
+            || self.caches.are_in_use()
     }
 
-    pub(crate) fn has_waiters(&self) -> bool {
-        self.has_waiters.load(Ordering::SeqCst)
+    pub(crate) fn has_blocked_clients(&self) -> bool {
+        self.has_blocked_clients.load(Ordering::SeqCst)
     }
 
     /// Whether a client waits for the key at `position`.
     pub(crate) fn is_awaited(&self, position: u64) -> bool {
-        self.has_waiters() && self.waiters.lock().has_line_at(position)
+        self.has_blocked_clients() && self.blocked_clients.lock().has_line_at(position)
     }
 
     pub(crate) fn awaited_positions(&self) -> Vec<u64> {
-        self.waiters.lock().positions()
+        self.blocked_clients.lock().positions()
     }
 
     /// Rebuilds a gateway's change feed filter, without the keys and channels that no client needs any more.
     #[doc(hidden)]
     pub fn renew_interest(&self) {
-        let waiters = self.waiters.lock();
-        self.interest.renew(&waiters.positions());
+        let blocked_clients = self.blocked_clients.lock();
+        self.interest.renew(&blocked_clients.positions());
     }
 
-    /// See `Waiters::hold`.
+    /// See `BlockedClients::hold`.
     pub(crate) fn hold(&self, positions: &[u64], hold: &Hold) -> usize {
-        let mut waiters = self.waiters.lock();
-        positions.iter().map(|position| waiters.hold(*position, hold)).sum()
+        let mut blocked_clients = self.blocked_clients.lock();
+        positions.iter().map(|position| blocked_clients.hold(*position, hold)).sum()
     }
 
     /// The total number of blocking calls that have started.
@@ -128,7 +130,7 @@ impl Listeners {
 
     /// The number of keys that have a blocked call which meets `condition`.
     pub(crate) fn count_keys(&self, condition: fn(&AwaitedKey) -> bool) -> usize {
-        self.waiters.lock().count_keys(condition)
+        self.blocked_clients.lock().count_keys(condition)
     }
 
     /// Delivers the pub/sub messages of an entry to the threads that serve subscribers.
@@ -180,18 +182,18 @@ impl Listeners {
     /// A client that starts waiting too late for this call misses nothing: the entry is committed,
     /// so the client's first attempt sees the write.
     pub(crate) fn on_entry(&self, keyspace: &mut Keyspace) {
-        if !self.has_waiters.load(Ordering::SeqCst) {
+        if !self.has_blocked_clients.load(Ordering::SeqCst) {
             return;
         }
         let mut activity = std::mem::take(&mut keyspace.activity);
-        let mut waiters = self.waiters.lock();
+        let mut blocked_clients = self.blocked_clients.lock();
         let supply = |key: &AwaitedKey| Supply {
             elements: key.supply(keyspace),
             last_id: key.last_id(keyspace),
         };
-        let all = activity.has_flushed().then(|| waiters.positions());
+        let all = activity.has_flushed().then(|| blocked_clients.positions());
         for position in all.as_deref().unwrap_or_else(|| activity.positions()) {
-            waiters.on_write(*position, supply, Waker::wake_by_ref);
+            blocked_clients.on_write(*position, supply, Waker::wake_by_ref);
         }
         keyspace.activity = activity;
     }
@@ -202,10 +204,10 @@ impl Listeners {
     pub fn on_remote_writes(&self, events: &EntryEvents) {
         if events.has_flushed {
             self.wake_all();
-        } else if !events.positions.is_empty() && self.has_waiters() {
-            let mut waiters = self.waiters.lock();
+        } else if !events.positions.is_empty() && self.has_blocked_clients() {
+            let mut blocked_clients = self.blocked_clients.lock();
             for position in &events.positions {
-                waiters.on_remote_write(*position, Waker::wake_by_ref);
+                blocked_clients.on_remote_write(*position, Waker::wake_by_ref);
             }
         }
     }
@@ -215,48 +217,48 @@ impl Listeners {
     /// If there is no leader, they get the same error as any other command.
     #[doc(hidden)]
     pub fn wake_all(&self) {
-        self.waiters.lock().call_all(Waker::wake_by_ref);
+        self.blocked_clients.lock().call_all(Waker::wake_by_ref);
     }
 }
 
 /// A blocking call at this node. Dropping it removes the call from its queues. It is public for the simulation.
 #[derive(Debug)]
-pub struct Waiter {
+pub struct BlockedClient {
     listeners: Arc<Listeners>,
-    id: WaiterId,
+    id: BlockedClientId,
     has_taken: bool,
 }
 
-impl Waiter {
-    /// Begins a wait, and returns its first attempt: see `Waiters::join`. `waker` must not block.
+impl BlockedClient {
+    /// Begins a wait, and returns its first attempt: see `BlockedClients::join`. `waker` must not block.
     pub fn join(
         listeners: Arc<Listeners>,
         call: &WaitingCall,
         expects_data: bool,
         waker: Waker,
     ) -> (Self, Attempt) {
-        let mut waiters = listeners.waiters.lock();
-        let (id, attempt) = waiters.join(call, expects_data, waker);
+        let mut blocked_clients = listeners.blocked_clients.lock();
+        let (id, attempt) = blocked_clients.join(call, expects_data, waker);
         listeners.interest.add_keys(call.keys().map(|key| key.position()));
-        listeners.has_waiters.store(true, Ordering::SeqCst);
+        listeners.has_blocked_clients.store(true, Ordering::SeqCst);
         listeners.waits.fetch_add(1, Ordering::Relaxed);
-        drop(waiters);
+        drop(blocked_clients);
         (Self { listeners, id, has_taken: false }, attempt)
     }
 
-    /// The attempt to make after one with this `finding`. `None` if the waiter goes to sleep or is finished.
+    /// The attempt to make after one with this `finding`. `None` if the blocked client goes to sleep or is finished.
     pub fn next_attempt(&self, finding: Finding) -> Option<Attempt> {
         match finding {
-            Finding::Nothing => self.listeners.waiters.lock().on_nothing(self.id),
-            Finding::Ready => self.listeners.waiters.lock().on_ready(self.id),
+            Finding::Nothing => self.listeners.blocked_clients.lock().on_nothing(self.id),
+            Finding::Ready => self.listeners.blocked_clients.lock().on_ready(self.id),
             Finding::Due => Some(Attempt::Take),
             Finding::Reply => None,
         }
     }
 
-    /// The attempt that the sleeping waiter has been woken for, if any.
+    /// The attempt that the sleeping blocked client has been woken for, if any.
     pub fn take_call(&self) -> Option<Attempt> {
-        self.listeners.waiters.lock().take_call(self.id)
+        self.listeners.blocked_clients.lock().take_call(self.id)
     }
 
     /// Records that the call has received its data.
@@ -265,11 +267,11 @@ impl Waiter {
     }
 }
 
-impl Drop for Waiter {
+impl Drop for BlockedClient {
     fn drop(&mut self) {
-        let mut waiters = self.listeners.waiters.lock();
-        waiters.leave(self.id, self.has_taken, Waker::wake_by_ref);
-        self.listeners.has_waiters.store(!waiters.is_empty(), Ordering::SeqCst);
+        let mut blocked_clients = self.listeners.blocked_clients.lock();
+        blocked_clients.leave(self.id, self.has_taken, Waker::wake_by_ref);
+        self.listeners.has_blocked_clients.store(!blocked_clients.is_empty(), Ordering::SeqCst);
     }
 }
 

@@ -21,21 +21,21 @@
 
 use std::sync::{Arc, OnceLock};
 
-use oarlock_keyspace::{Change, Message, TrackerId};
+use oarlock_keyspace::{Change, Message, TrackingId};
 use siphasher::sip::SipHasher13;
 
 use super::change_feed::{EntryEvents, FeedBatch};
 use super::interest::Interest;
 
-/// The tracker id that identifies permission markers. No client has this id.
-const MARKER_TRACKER: TrackerId = TrackerId::MAX;
+/// The tracking id that identifies permission markers. No client has this id.
+const MARKER_TRACKING_ID: TrackingId = TrackingId::MAX;
 
 /// The change feed marker for an entry that has changed the permissions of the user `name`.
 ///
-/// The marker is encoded as a key read by a reserved tracker id. It contains only a hash of the user's name.
+/// The marker is encoded as a key read by a reserved tracking id. It contains only a hash of the user's name.
 pub(super) fn permissions_marker(name: &str) -> Change {
     let hash = SipHasher13::new_with_keys(2, 0).hash(name.as_bytes());
-    Change::Read(hash.to_le_bytes()[..].into(), MARKER_TRACKER)
+    Change::Read(hash.to_le_bytes()[..].into(), MARKER_TRACKING_ID)
 }
 
 /// What the user of a gateway may learn from a change feed.
@@ -89,7 +89,7 @@ impl Selection {
             let mut changes = Vec::new();
             for change in events.changes().iter().filter(|_| shows_changes) {
                 let invalidates_all = match change {
-                    Change::Read(_, MARKER_TRACKER) => *change == own_marker,
+                    Change::Read(_, MARKER_TRACKING_ID) => *change == own_marker,
                     Change::Written(key, _) | Change::Read(key, _)
                         if !permissions.may_read(key) =>
                     {

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 use std::{iter, mem};
 
-use oarlock_keyspace::{Bytes, TrackerId};
+use oarlock_keyspace::{Bytes, TrackingId};
 use oarlock_sync::threads::Thread;
 
-/// The approximate memory overhead of a name, and of each of its trackers.
+/// The approximate memory overhead of a name, and of each of its tracking clients.
 const NAME_BYTES: usize = 192;
 const ITEM_BYTES: usize = 16;
 
@@ -17,8 +17,8 @@ pub(super) const REMOVALS_MAX: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct TrackingTable {
-    by_name: BTreeMap<Bytes, BTreeSet<TrackerId>>,
-    /// The number of pairs of a name and a tracker.
+    by_name: BTreeMap<Bytes, BTreeSet<TrackingId>>,
+    /// The number of pairs of a name and a tracking client.
     items: usize,
     name_bytes: usize,
     last_victim: Bytes,
@@ -38,21 +38,21 @@ impl TrackingTable {
         self.len() * NAME_BYTES + self.items * ITEM_BYTES + self.name_bytes
     }
 
-    pub(super) fn insert(&mut self, name: &Bytes, tracker: TrackerId) {
-        let trackers = self.by_name.entry(name.clone()).or_default();
-        if trackers.is_empty() {
+    pub(super) fn insert(&mut self, name: &Bytes, tracking_id: TrackingId) {
+        let tracking_ids = self.by_name.entry(name.clone()).or_default();
+        if tracking_ids.is_empty() {
             self.name_bytes += name.len();
         }
-        self.items += usize::from(trackers.insert(tracker));
+        self.items += usize::from(tracking_ids.insert(tracking_id));
     }
 
-    /// Removes the trackers of `name` for which `stays` is false.
-    pub(super) fn retain(&mut self, name: &[u8], stays: impl FnMut(&TrackerId) -> bool) {
-        let Some(trackers) = self.by_name.get_mut(name) else { return };
-        self.items -= trackers.len();
-        trackers.retain(stays);
-        self.items += trackers.len();
-        if trackers.is_empty() {
+    /// Removes the tracking clients of `name` for which `stays` is false.
+    pub(super) fn retain(&mut self, name: &[u8], stays: impl FnMut(&TrackingId) -> bool) {
+        let Some(tracking_ids) = self.by_name.get_mut(name) else { return };
+        self.items -= tracking_ids.len();
+        tracking_ids.retain(stays);
+        self.items += tracking_ids.len();
+        if tracking_ids.is_empty() {
             self.by_name.remove(name);
             self.name_bytes -= name.len();
         }
@@ -67,15 +67,15 @@ impl TrackingTable {
         }
     }
 
-    /// The names of each tracker.
-    pub(super) fn into_names_by_tracker(self) -> BTreeMap<TrackerId, Vec<Bytes>> {
-        let mut by_tracker: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (name, trackers) in self.by_name {
-            for tracker in trackers {
-                by_tracker.entry(tracker).or_default().push(name.clone());
+    /// The names of each tracking client.
+    pub(super) fn into_names_by_tracking_id(self) -> BTreeMap<TrackingId, Vec<Bytes>> {
+        let mut by_tracking_id: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (name, tracking_ids) in self.by_name {
+            for tracking_id in tracking_ids {
+                by_tracking_id.entry(tracking_id).or_default().push(name.clone());
             }
         }
-        by_tracker
+        by_tracking_id
     }
 
     /// The next name to evict from a full table. Victims are chosen round-robin, so that the same name is not always
@@ -86,7 +86,7 @@ impl TrackingTable {
         Some(self.last_victim.clone())
     }
 
-    pub(super) fn trackers_of(&self, name: &[u8]) -> impl Iterator<Item = &TrackerId> {
+    pub(super) fn tracking_ids_of(&self, name: &[u8]) -> impl Iterator<Item = &TrackingId> {
         self.by_name.get(name).into_iter().flatten()
     }
 

@@ -13,8 +13,7 @@
 //!
 //! The store also postpones a command that needs the slow-command slot, which is the leader's
 //! permission to run one long command at a time. Such a command is queued again like a new one,
-//! because it must wait at the leader, which limits that wait. The code calls a use of that slot a
-//! *turn* (`Sharing::Turn`, `Batch::takes_turn`).
+//! because it must wait at the leader, which limits that wait.
 //!
 //! Within a queue, each destination has a *lane*, and only commands in the same lane may share a
 //! request. There is a lane for each Raft group, and one more for pipelines that need several groups. With several
@@ -103,7 +102,7 @@ const RESERVED_COMMANDS_MAX: usize = 64;
 
 /// The number of metadata operations that the store may add to a request: the batch layout, the
 /// callers' identities, and the leader's timestamp.
-const NOTES_MAX: usize = 3;
+const METADATA_OPS_MAX: usize = 3;
 
 /// With this many requests of one kind in flight, a lane that has one of them sends no more, however long commands
 /// wait.
@@ -165,7 +164,7 @@ impl Batches {
         // A request that needs the slow-command slot (the permission to run a long command) waits
         // for it at the leader, which limits that wait. Time spent in the `Repeats` queue would not
         // count towards the leader's limit, so such a request is queued like a new one.
-        if request.sharing == Sharing::Turn {
+        if request.sharing == Sharing::SlowSlot {
             return self.push(token, request, forecast, now);
         }
         self.push_as(RequestKind::Repeats, token, request, forecast, now)
@@ -189,7 +188,7 @@ impl Batches {
             // A request that waits for the slow-command slot uses another lane, so that it does not
             // hold up the group's other commands.
             Destination::Group(_) | Destination::GroupAfterSearch(_)
-                if request.sharing == Sharing::Turn =>
+                if request.sharing == Sharing::SlowSlot =>
             {
                 Destination::SeveralGroups
             }
@@ -417,9 +416,9 @@ impl CommandQueue {
 
         let reserved = lane.waiting.len().min(RESERVED_COMMANDS_MAX);
         let mut batch = Batch::default();
-        batch.takes_turn = sharing == Sharing::Turn;
-        batch.notes_deliveries = true;
-        let mut ops = Vec::with_capacity(lane.ops.min(COMMANDS_MAX) + NOTES_MAX);
+        batch.takes_slow_slot = sharing == Sharing::SlowSlot;
+        batch.takes_leases = true;
+        let mut ops = Vec::with_capacity(lane.ops.min(COMMANDS_MAX) + METADATA_OPS_MAX);
         let mut parts = Vec::with_capacity(reserved);
         let mut callers = Callers::default();
         let mut bytes = 0;
@@ -452,7 +451,7 @@ impl CommandQueue {
             ops.extend(waiting.request.ops);
         }
 
-        let size = if batch.takes_turn {
+        let size = if batch.takes_slow_slot {
             AnswerSize::SlowCommand
         } else if ops.iter().any(|op| op.words().is_some()) {
             AnswerSize::OpenEnded(answer_bytes_max)

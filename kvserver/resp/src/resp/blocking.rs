@@ -106,7 +106,7 @@ impl Connection {
     /// Sends `request` to the store as a batch of its own, and waits for the answers.
     fn execute(&self, request: StoreRequest) -> Result<Answers, ExecuteError> {
         let mut batch = Batch::default();
-        batch.takes_turn = request.sharing == Sharing::Turn;
+        batch.takes_slow_slot = request.sharing == Sharing::SlowSlot;
         batch.push_client(request.ops.len(), &request.transactions, request.flags);
 
         let (promise, awaited) = promise();

@@ -20,8 +20,8 @@ use super::connection::unconfirmed::HOLD_MAX;
 use super::connection::{ClientSocket, addr_of};
 use super::event_queue::{EventQueue, Events, Hold, NewConnection};
 use super::server_state::drops::DropReason;
-use super::serving::deliveries::Deliveries;
 use super::serving::fan_out::{FanOut, Step};
+use super::serving::leases::Leases;
 use super::serving::{Disposition, Driver, PortState};
 
 /// How many connections beyond the client limit are kept open until their first byte arrives. That
@@ -36,7 +36,7 @@ const FAN_OUT_TIME_MAX: Duration = Duration::from_millis(2);
 pub(super) struct EventLoop {
     events: Arc<EventQueue>,
     driver: Driver,
-    deliveries: Deliveries,
+    leases: Leases,
     fan_out: FanOut,
     /// Whether the last round had no time for all messages.
     has_messages_left: bool,
@@ -64,7 +64,7 @@ impl EventLoop {
         Self {
             events: Arc::clone(&port.loops[number].events),
             driver: Driver::new(port, number),
-            deliveries: Deliveries::default(),
+            leases: Leases::default(),
             fan_out: FanOut::default(),
             has_messages_left: false,
             sockets: FxHashMap::default(),
@@ -99,7 +99,7 @@ impl EventLoop {
             self.evict_while_exceeded();
             self.grant_permits();
             self.shut_down_unless_recent();
-            self.settle_deliveries();
+            self.update_leases();
 
             let port = &self.driver.port;
             self.driver
@@ -132,16 +132,16 @@ impl EventLoop {
     }
 
     /// Checks which replies with leases have arrived, and reports the outcomes to the store.
-    fn settle_deliveries(&mut self) {
-        for token in self.deliveries.take_due(self.driver.now) {
+    fn update_leases(&mut self) {
+        for token in self.leases.take_due(self.driver.now) {
             self.drive(token, |_, _| Ok(Disposition::Keep));
         }
-        self.deliveries.settlements.send(&mut self.driver.batches, self.driver.now);
+        self.leases.updates.send(&mut self.driver.batches, self.driver.now);
     }
 
     /// Whether the port is closing, and all its work has ended or the grace period is over.
     fn has_shut_down(&self) -> bool {
-        let has_ended = || self.sockets.is_empty() && self.deliveries.are_settled();
+        let has_ended = || self.sockets.is_empty() && self.leases.are_ended();
         self.shutdown_deadline.is_some_and(|end| has_ended() || self.driver.now >= end)
     }
 
@@ -153,10 +153,10 @@ impl EventLoop {
         let connection = self.deadlines.first().map(|(at, _)| *at);
         let batch = self.driver.batches.deadline();
         let permits = self.driver.permits.deadline();
-        let deliveries = self.deliveries.deadline();
+        let leases = self.leases.deadline();
         let closing = self.serves_others_until.or(self.shutdown_deadline);
         let recent = self.recent.as_ref().and_then(|recent| recent.last()).map(|(until, _)| *until);
-        [connection, batch, permits, deliveries, recent, closing].into_iter().flatten().min()
+        [connection, batch, permits, leases, recent, closing].into_iter().flatten().min()
     }
 
     /// Handles the events that other threads have queued.
@@ -169,7 +169,7 @@ impl EventLoop {
             let took = batch.took(self.driver.now);
             for (token, result) in batch.answers_by_connection() {
                 if !self.sockets.contains_key(&token) {
-                    self.deliveries.on_answers_without_connection(token, result, self.driver.now);
+                    self.leases.on_answers_without_connection(token, result, self.driver.now);
                     self.kills_of_closed.remove(&token);
                 }
                 self.driver.memory.end_request(token);
@@ -396,7 +396,7 @@ impl EventLoop {
         if disposition != Disposition::Keep {
             return self.remove(token, disposition);
         }
-        if !self.deliveries.settle_connection(token, socket, self.driver.now) {
+        if !self.leases.update_leases_of(token, socket, self.driver.now) {
             if socket.unconfirmed.is_reset() {
                 self.driver.on_lost(socket, &io::ErrorKind::ConnectionReset.into());
             } else {
@@ -465,7 +465,7 @@ impl EventLoop {
                 Err(error) => self.driver.on_lost(&socket, &error),
             }
         } else {
-            self.deliveries.close(socket, self.driver.now);
+            self.leases.close(socket, self.driver.now);
         }
     }
 

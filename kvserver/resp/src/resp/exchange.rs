@@ -261,8 +261,10 @@ impl Service for Exchange {
             }
         } else if method == BARRIER.name {
             let on_passed = move |sleepers| reply.complete(codec::encode(&sleepers).ok());
-            self.front
-                .pass_to_waiters(Barrier::new(codec::decode(args).unwrap_or_default(), on_passed));
+            self.front.pass_to_blocked_clients(Barrier::new(
+                codec::decode(args).unwrap_or_default(),
+                on_passed,
+            ));
         } else if method == AWAIT_KILLS.name {
             self.front.kills.await_all(kills::hold(move || reply.reply(Vec::new())));
         } else if method != CLUSTER_QUERY.name {
@@ -288,7 +290,7 @@ pub(super) fn announce(
 ) {
     let announcer = &subscriptions.announcer;
     announcer.set_nodes(&beat.others.keys().copied().collect());
-    announcer.wake_waiters();
+    announcer.wake_blocked_clients();
 
     for (&node, end) in &beat.others {
         if !announcer.is_due(node, beat.is_every(RENEWAL_INTERVAL)) {

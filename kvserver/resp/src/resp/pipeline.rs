@@ -78,8 +78,8 @@ pub(super) enum Sharing {
     /// With no others.
     None,
     /// With no others. The request uses the slow-command slot, the leader's permission to run one
-    /// long command at a time. The code calls one use of that slot a *turn*.
-    Turn,
+    /// long command at a time.
+    SlowSlot,
 }
 
 impl Sharing {
@@ -87,7 +87,7 @@ impl Sharing {
     /// mode `self` of their earlier request.
     pub(super) fn after(self, answer: &Answer) -> Self {
         match answer {
-            Answer::Error(OpError::NeedsTurn) => Self::Turn,
+            Answer::Error(OpError::NeedsSlowSlot) => Self::SlowSlot,
             Answer::Error(OpError::Deferred) => self,
             _ => Self::None,
         }
@@ -432,7 +432,8 @@ impl SentPipeline {
         //
         // A slow command is sent alone, because all commands of a request share one timestamp,
         // which would be stale for those after the slow one.
-        let is_long = sharing == Sharing::Turn && !NodeMistake::SharesTurnWithPipeline.is_made();
+        let is_long =
+            sharing == Sharing::SlowSlot && !NodeMistake::SharesSlowSlotWithPipeline.is_made();
         let portion_len = if is_long { 1 } else { REPEATED_MIN.max(2 * finals.len()) };
         let portion_end = self.transactions.end_at_or_after(portion_len);
         let is_repeated =
@@ -457,7 +458,7 @@ impl SentPipeline {
     fn count_final(&self, answers: &[Answer]) -> usize {
         let may_fit_later = |nth: usize, answer: &Answer| {
             let had_all_room = || {
-                matches!(self.sharing, Sharing::None | Sharing::Turn)
+                matches!(self.sharing, Sharing::None | Sharing::SlowSlot)
                     && nth < self.transactions.end_at_or_after(1)
             };
             let did_not_fit = matches!(answer, Answer::Error(OpError::AnswerTooLarge));

@@ -270,8 +270,8 @@ impl CommandProcessor {
         let ParsedCommand { row, arguments, .. } = command;
         self.allowance.spend();
         self.observer.on_command(&self.front, &self.state, row, &arguments);
-        if let Some(tracker) = &mut self.state.tracker {
-            tracker.on_command(row, &arguments, self.state.transaction.is_some());
+        if let Some(tracking) = &mut self.state.tracking {
+            tracking.on_command(row, &arguments, self.state.transaction.is_some());
         }
 
         match route {

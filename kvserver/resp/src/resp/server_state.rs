@@ -29,7 +29,7 @@ pub(super) mod slow_log;
 pub(super) mod subscriptions;
 pub(super) mod tallies;
 mod tls_addrs;
-pub(super) mod tracker;
+pub(super) mod tracking;
 pub(super) mod users;
 
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ use std::task::Wake;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::TrackerId;
+use oarlock_keyspace::TrackingId;
 use oarlock_keyspace::commands::{CommandError, CommandId};
 use oarlock_keyspace::key::slot_of;
 use oarlock_raft::{PeerId, memory};
@@ -71,7 +71,7 @@ use self::saving::{Saver, Saving};
 use self::slow_log::{SlowCommand, SlowLog};
 use self::subscriptions::{Subscriber, Subscriptions};
 use self::tls_addrs::TlsAddrs;
-use self::tracker::Tracker;
+use self::tracking::Tracking;
 use self::users::KnownUsers;
 use super::Store;
 use super::event_queue::ClientHandle;
@@ -351,17 +351,17 @@ impl FrontEnd {
     }
 
     /// Creates the `CLIENT TRACKING` state of `client`, with no tracked keys yet.
-    pub(super) fn new_tracker(&self, client: &Arc<Client>) -> Result<Tracker, CommandError> {
+    pub(super) fn new_tracking_id(&self, client: &Arc<Client>) -> Result<Tracking, CommandError> {
         client.handle_for_pushes()?;
         let listeners = self.listeners.as_ref().ok_or_else(cannot_push)?;
-        // The tracker id is random, because the log may still contain writes of a client that had
+        // The tracking id is random, because the log may still contain writes of a client that had
         // the same client id before a restart.
-        let id = TrackerId::MIN.saturating_add(getrandom::u64().unwrap_or(client.id));
+        let id = TrackingId::MIN.saturating_add(getrandom::u64().unwrap_or(client.id));
         let limits = TableLimits {
             keys: self.store.settings().tracked_keys_max(),
             bytes: self.memory.bytes_max() / TRACKING_SHARE_DIVISOR,
         };
-        Ok(Tracker::new(listeners.caches.join(id, Arc::clone(client).into(), limits)))
+        Ok(Tracking::new(listeners.caches.join(id, Arc::clone(client).into(), limits)))
     }
 
     pub(super) fn cache_counts(&self) -> CacheCounts {
@@ -503,11 +503,11 @@ impl FrontEnd {
     }
 }
 
-/// The blocked clients (waiters) of all nodes.
+/// The blocked clients of all nodes.
 impl FrontEnd {
-    pub(super) fn has_waiters(&self) -> bool {
+    pub(super) fn has_blocked_clients(&self) -> bool {
         self.awaited.has_remote_waits()
-            || self.listeners.as_ref().is_some_and(|it| it.has_waiters())
+            || self.listeners.as_ref().is_some_and(|it| it.has_blocked_clients())
     }
 
     /// Whether a client of any node waits for the key at `position`.
@@ -518,10 +518,10 @@ impl FrontEnd {
 
     /// Keeps `barrier` from passing until this node's clients that are blocked on its keys have had
     /// a chance to pop everything that was written so far.
-    pub(super) fn pass_to_waiters(&self, barrier: Arc<Barrier>) {
-        let has_waiter =
+    pub(super) fn pass_to_blocked_clients(&self, barrier: Arc<Barrier>) {
+        let has_blocked_client =
             |it: &Arc<Listeners>| barrier.positions.iter().any(|key| it.is_awaited(*key));
-        let Some(listeners) = self.listeners.clone().filter(has_waiter) else { return };
+        let Some(listeners) = self.listeners.clone().filter(has_blocked_client) else { return };
         // Skip the barrier if this node's replica lags. It could not catch up, so every barrier
         // would last until its timeout.
         if !self.store.is_keeping_up() {
@@ -529,7 +529,7 @@ impl FrontEnd {
         }
 
         let slots: Vec<u16> = barrier.positions.iter().copied().map(slot_of).collect();
-        // If the node cannot catch up, its waiters get the error themselves.
+        // If the node cannot catch up, its blocked clients get the error themselves.
         self.store.catch_up_with(
             &slots,
             Box::new(move |_| {

@@ -1,14 +1,14 @@
 //! Handles the events of one connection: detects its protocol, reads and executes its commands,
 //! writes its replies, and decides when it ends. Nothing here blocks.
 
-pub(super) mod deliveries;
 pub(super) mod fan_out;
 mod late_writes;
+mod lease_updates;
+pub(super) mod leases;
 pub(super) mod memory;
 mod opening;
 pub(super) mod permits;
 mod scarcity;
-mod settlements;
 mod subscribers;
 
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! Tests of a leader's maintenance entries, with a restart after each.
 
-use oarlock_keyspace::clock::{Reading, Stamp};
+use oarlock_keyspace::clock::{Reading, Timestamp};
 use oarlock_keyspace::{Answer, Batch, Bytes, Level, Op, Protocol};
 
 use super::*;
@@ -9,9 +9,9 @@ use crate::{ClientId, Request};
 /// A store at the highest feature level, and the index of its last entry. It restarts from a snapshot after each entry.
 struct Replica(KvMachine, u64);
 
-fn stamp_at(seconds: i64) -> Stamp {
+fn timestamp_at(seconds: i64) -> Timestamp {
     let micros = seconds * 1_000_000;
-    Stamp { term: 1, monotonic: micros, wall: micros, wall_error: 0, last: Reading::default() }
+    Timestamp { term: 1, monotonic: micros, wall: micros, wall_error: 0, last: Reading::default() }
 }
 
 impl Replica {
@@ -37,7 +37,7 @@ impl Replica {
         let ops = vec![Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }];
         let client = ClientId { born: 0, nonce: 1 };
         let mut request = Request { client, seq: self.1, acked_below: 0, ops };
-        request.stamp(stamp_at(seconds));
+        request.timestamp(timestamp_at(seconds));
         codec::encode(&request).unwrap()
     }
 
@@ -81,8 +81,8 @@ fn a_lock_does_not_expire_while_its_renewal_waits_behind_a_stall() {
     let mut replica = Replica::new();
     replica.check(0, "SET renewed 1 EX 30", "+OK");
     replica.check(0, "SET abandoned 1 EX 30", "+OK");
-    replica.maintenance(&Maintenance::Stall(stamp_at(2))).unwrap();
-    replica.maintenance(&Maintenance::Stall(stamp_at(58))).unwrap();
+    replica.maintenance(&Maintenance::Stall(timestamp_at(2))).unwrap();
+    replica.maintenance(&Maintenance::Stall(timestamp_at(58))).unwrap();
     replica.check(60, "EXPIRE renewed 30", ":1");
 
     replica.maintenance(&Maintenance::Resume).unwrap();
@@ -97,7 +97,7 @@ fn a_long_reply_is_given_again_to_a_request_that_is_repeated() {
     replica.check(0, "SETRANGE long 19999999 x", ":20000000");
 
     let mut turn = Batch::default();
-    turn.takes_turn = true;
+    turn.takes_slow_slot = true;
     turn.push(1, false);
     let mut request: Request = codec::decode(&replica.request(0, "GETDEL long")).unwrap();
     request.ops.insert(1, Op::Batch(turn));
@@ -120,7 +120,7 @@ fn a_slow_command_of_another_client_evicts_only_the_replies_above_8_mib() {
 
         let slow_command = |nonce, line| {
             let mut turn = Batch::default();
-            turn.takes_turn = true;
+            turn.takes_slow_slot = true;
             turn.push(1, false);
             let mut request: Request = codec::decode(&replica.request(0, line)).unwrap();
             request.client.nonce = nonce;

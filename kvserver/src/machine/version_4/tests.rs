@@ -45,7 +45,7 @@ fn peers_that_migrate_at_different_indexes_are_equal() {
             apply(&mut machine, index, value.map_or(Op::GetDel { key: key.into() }, put));
         }
         let now = Now { monotonic: Duration::from_secs(1), wall: Duration::from_secs(9) };
-        machine.apply_at(6, Request::tick(NodeClock::default().stamp(3, now))).unwrap();
+        machine.apply_at(6, Request::tick(NodeClock::default().timestamp(3, now))).unwrap();
         let token = apply(&mut machine, 7, Op::Watch { db: 0, key: "b".into() });
         let Answer::Integer(token) = token else { panic!("{token:?}") };
         machine.replace_by(&machine.to_bytes()).unwrap();

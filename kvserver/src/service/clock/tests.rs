@@ -25,10 +25,10 @@ fn node(clock: Clock, real: i64) -> NodeClock {
     node
 }
 
-/// The replicated clock after the first leader has stamped entries at the times 0 and `real`.
+/// The replicated clock after the first leader has timestamped entries at the times 0 and `real`.
 fn led_until(real: i64) -> Clock {
-    let stamps = [0, real].map(|real| NodeClock::default().stamp(1, at(real, 0)));
-    stamps.iter().try_fold(Clock::default(), Clock::after).unwrap()
+    let timestamps = [0, real].map(|real| NodeClock::default().timestamp(1, at(real, 0)));
+    timestamps.iter().try_fold(Clock::default(), Clock::after).unwrap()
 }
 
 fn unix_millis(clock: Clock) -> i64 {
@@ -80,10 +80,11 @@ fn clock_never_goes_back_nor_runs_faster_than_real_time() {
                     let timing = Timing { clock: log[nodes[n].applied].0, next_deadline: None };
                     nodes[n].clock.observe(timing, now[n]);
                 }
-                // The leader appends a stamp.
+                // The leader appends a timestamp.
                 _ => {
                     let (last, then) = log[log.len() - 1];
-                    let next = last.after(&nodes[leader].clock.stamp(term, now[leader])).unwrap();
+                    let next =
+                        last.after(&nodes[leader].clock.timestamp(term, now[leader])).unwrap();
                     let moved = next.micros - last.micros;
                     assert!((0..=1000 * (real - then)).contains(&moved), "seed {seed}: {moved}");
                     log.push((next, real));
@@ -94,11 +95,15 @@ fn clock_never_goes_back_nor_runs_faster_than_real_time() {
 }
 
 #[test]
-fn new_leader_counts_the_time_since_it_applied_a_stamp() {
+fn new_leader_counts_the_time_since_it_applied_a_timestamp() {
     let clock = led_until(1000);
-    let next = |node: &NodeClock| clock.after(&node.stamp(2, at(5000, HOUR))).unwrap().millis();
+    let next = |node: &NodeClock| clock.after(&node.timestamp(2, at(5000, HOUR))).unwrap().millis();
     assert_eq!(next(&node(clock, 1010)), 4990);
-    assert_eq!(next(&node(led_until(0), 10)), 4989, "a leader that has not applied the last stamp");
+    assert_eq!(
+        next(&node(led_until(0), 10)),
+        4989,
+        "a leader that has not applied the last timestamp"
+    );
 
     let mut restarted = node(clock, 4900);
     assert_eq!(next(&restarted), 1100);
@@ -107,9 +112,9 @@ fn new_leader_counts_the_time_since_it_applied_a_stamp() {
 }
 
 #[test]
-fn stamp_of_an_earlier_term_is_refused() {
+fn timestamp_of_an_earlier_term_is_refused() {
     let clock = Clock { term: 2, ..led_until(1000) };
-    assert_eq!(clock.after(&NodeClock::default().stamp(1, at(2000, 0))), None);
+    assert_eq!(clock.after(&NodeClock::default().timestamp(1, at(2000, 0))), None);
 }
 
 #[test]
@@ -122,7 +127,7 @@ fn unix_time_follows_the_wall_clocks_of_a_majority() {
         for (peer, wrong) in (0..).zip(others) {
             leader.hear(PeerId(peer), NodeClock::default().report(at(5, *wrong)), at(5, own));
         }
-        let clock = led_until(0).after(&leader.stamp(2, at(1000, own))).unwrap();
+        let clock = led_until(0).after(&leader.timestamp(2, at(1000, own))).unwrap();
         assert_eq!(clock.millis(), 1000, "no wall clock expires a key");
         unix_millis(clock)
     };
@@ -139,7 +144,7 @@ fn tick_is_due_only_while_a_key_has_a_deadline() {
     let pause = |next_deadline, real| {
         let mut leader = NodeClock::default();
         leader.observe(Timing { clock: led_until(1000), next_deadline }, at(1000, 0));
-        assert_eq!(leader.must_stamp(&[]), next_deadline.is_some());
+        assert_eq!(leader.must_timestamp(&[]), next_deadline.is_some());
         leader.next_tick(1, at(real, 0)).map(|pause| pause.as_millis())
     };
     assert_eq!(pause(None, HOUR), None);
@@ -164,10 +169,11 @@ fn leader_among(others: u64, clock: Clock, own: i64, heard: &[i64]) -> NodeClock
 /// Returns the error of the replicated Unix time after a timestamp from the leader that `leader_among` creates.
 /// `before` is the error before that timestamp, or `None` if the Unix time was not set yet.
 fn error_after(others: u64, before: Option<i64>, own: i64, heard: &[i64]) -> i64 {
-    let set = |wrong| Clock::default().after(&NodeClock::default().stamp(1, at(0, wrong))).unwrap();
+    let set =
+        |wrong| Clock::default().after(&NodeClock::default().timestamp(1, at(0, wrong))).unwrap();
     let clock = before.map_or_default(set);
-    let stamp = leader_among(others, clock, own, heard).stamp(2, at(1000, own));
-    unix_millis(clock.after(&stamp).unwrap()) - 1000
+    let timestamp = leader_among(others, clock, own, heard).timestamp(2, at(1000, own));
+    unix_millis(clock.after(&timestamp).unwrap()) - 1000
 }
 
 #[test]
@@ -209,20 +215,20 @@ fn wall_clocks_that_were_wrong_at_different_times_form_no_majority() {
     let clock = led_until(0);
     let mut leader = leader_among(2, clock, 0, &[HOUR]);
     leader.hear(PeerId(1), NodeClock::default().report(at(60_000, 0)), at(60_000, 0));
-    let stamp = leader.stamp(1, at(60_000, HOUR));
-    assert_eq!(unix_millis(clock.after(&stamp).unwrap()), 60_000);
+    let timestamp = leader.timestamp(1, at(60_000, HOUR));
+    assert_eq!(unix_millis(clock.after(&timestamp).unwrap()), 60_000);
 }
 
 #[test]
-fn first_stamp_needs_a_second_wall_clock_if_there_is_one() {
-    let may_stamp = |others, clock, heard: &[i64], real| {
-        leader_among(others, clock, 0, heard).may_stamp(at(real, 0))
+fn first_timestamp_needs_a_second_wall_clock_if_there_is_one() {
+    let may_timestamp = |others, clock, heard: &[i64], real| {
+        leader_among(others, clock, 0, heard).may_timestamp(at(real, 0))
     };
-    assert!(may_stamp(0, Clock::default(), &[], 1000));
-    assert!(!may_stamp(2, Clock::default(), &[], 1000));
-    assert!(may_stamp(2, Clock::default(), &[HOUR], 1000));
-    assert!(!may_stamp(2, Clock::default(), &[0], 60_000), "that report is too old");
-    assert!(may_stamp(2, led_until(0), &[], 1000));
+    assert!(may_timestamp(0, Clock::default(), &[], 1000));
+    assert!(!may_timestamp(2, Clock::default(), &[], 1000));
+    assert!(may_timestamp(2, Clock::default(), &[HOUR], 1000));
+    assert!(!may_timestamp(2, Clock::default(), &[0], 60_000), "that report is too old");
+    assert!(may_timestamp(2, led_until(0), &[], 1000));
 }
 
 #[test]
@@ -234,7 +240,7 @@ fn slow_report_does_not_confirm_a_leader_whose_clock_is_ahead() {
         let report = NodeClock::default().report(at(4000, 0));
         leader.hear_wall(PeerId(1), report, at(1000, own).monotonic, now);
         assert_eq!(
-            unix_millis(clock.after(&leader.stamp(1, now)).unwrap()),
+            unix_millis(clock.after(&leader.timestamp(1, now)).unwrap()),
             4000,
             "{own} ms ahead"
         );
@@ -250,7 +256,7 @@ fn slow_reports_do_not_move_unix_time() {
         for peer in 0..2 {
             leader.hear_wall(PeerId(peer), report, at(1000, 0).monotonic, now);
         }
-        assert_eq!(unix_millis(clock.after(&leader.stamp(1, now)).unwrap()), 1000 + round_trip);
+        assert_eq!(unix_millis(clock.after(&leader.timestamp(1, now)).unwrap()), 1000 + round_trip);
     }
 }
 
@@ -265,8 +271,8 @@ fn slow_reports_do_not_backdate_an_archived_entry_and_a_wrong_clock_does_not_dat
         for peer in 0..heard {
             leader.hear_wall(PeerId(peer), report, at(1000, 0).monotonic, now);
         }
-        let stamp = leader.stamp(1, now);
-        assert_eq!(stamp.wall / 1000 - UNIX, date, "{own} ms ahead");
-        assert_eq!(unix_millis(clock.after(&stamp).unwrap()), 1700);
+        let timestamp = leader.timestamp(1, now);
+        assert_eq!(timestamp.wall / 1000 - UNIX, date, "{own} ms ahead");
+        assert_eq!(unix_millis(clock.after(&timestamp).unwrap()), 1700);
     }
 }

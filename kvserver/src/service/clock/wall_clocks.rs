@@ -90,7 +90,7 @@ pub(super) struct Estimate {
 }
 
 impl Estimate {
-    /// Computes `Stamp::wall_error` for a timestamp whose wall time is [`reached`](Self::reached). The state machine
+    /// Computes `Timestamp::wall_error` for a timestamp whose wall time is [`reached`](Self::reached). The state machine
     /// corrects the replicated Unix time `unix` if it differs from that wall time by more than `wall_error`. So the
     /// result is large enough to prevent a correction if `unix` is plausible, and small enough to force one otherwise.
     pub(super) fn error_for(&self, unix: i64) -> i64 {

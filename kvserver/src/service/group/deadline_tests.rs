@@ -51,7 +51,7 @@ fn start(is_transferring: bool) -> (GroupClient, Arc<SlowLeader>) {
 fn write(client: &GroupClient, is_slow_command: bool) -> Receiver<Result<Answers, ExecuteError>> {
     let mut batch = Batch::default();
     batch.push(1, false);
-    batch.takes_turn = is_slow_command;
+    batch.takes_slow_slot = is_slow_command;
     let (sender, result) = channel();
     let ops = vec![Op::GetDel { key: "k".into() }];
     client.execute(ops, Some(batch), Box::new(move |it| _ = sender.send(it)));

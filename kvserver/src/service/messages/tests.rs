@@ -64,7 +64,7 @@ fn encoding_of_requests_with_time_and_of_the_resulting_state_is_stable() {
         },
     ]);
     let now = Now { monotonic: Duration::from_micros(7), wall: Duration::from_micros(8) };
-    request.stamp(NodeClock::default().stamp(3, now));
+    request.timestamp(NodeClock::default().timestamp(3, now));
     assert_encoded(
         &request,
         "012c01(6)ffffffffffffffff05(7)04(7)0a(7)10(3)01(7)6b01(7)7601(4)02(3)09(7)11(3)01(7)6b(8)11(3)01(7)6b(4)03(3)2c01(6)11(3)01(7)6b(4)01(3)12(3)01(7)6b13(3)14(3)0101(7)6b15(3)01(7)0101(7)6b02(7)01(3)16(3)0201(3)0102(7)04(7)494e435201(7)6b17(3)03(7)07(31)08(7)a08601(5)",
@@ -203,9 +203,9 @@ fn call_is_a_read_only_if_all_operations_read_and_it_has_no_sequence_number() {
     assert!(!numbered.is_read());
 }
 
-fn stamp() -> Stamp {
+fn timestamp() -> Timestamp {
     let now = Now { monotonic: Duration::from_micros(7), wall: Duration::from_micros(8) };
-    NodeClock::default().stamp(3, now)
+    NodeClock::default().timestamp(3, now)
 }
 
 fn batch() -> Batch {
@@ -229,8 +229,8 @@ fn raise() -> Op {
 /// Builds every list of up to four operations, chosen from a `Put` and the special operations whose position in the
 /// list matters. Each list is combined with each kind of sequence number.
 fn all_short_requests() -> Vec<Request> {
-    let stamp = Op::Stamp(Box::new(stamp()));
-    let ops = [put(), sharded(), raise(), read_index_question(), Op::Batch(batch()), stamp];
+    let timestamp = Op::Timestamp(Box::new(timestamp()));
+    let ops = [put(), sharded(), raise(), read_index_question(), Op::Batch(batch()), timestamp];
     let mut lists = vec![Vec::new()];
     let mut next = 0;
     while lists[next].len() < 4 {
@@ -264,34 +264,37 @@ fn every_list_of_operations_round_trips_through_a_service_request() {
 
 #[test]
 fn a_metadata_operation_becomes_a_field_only_at_its_expected_position() {
-    let stamp_op = || Op::Stamp(Box::new(stamp()));
+    let timestamp_op = || Op::Timestamp(Box::new(timestamp()));
     let entry_with = |seq, ops| {
-        let ServiceRequest { action, batch, stamp, .. } =
+        let ServiceRequest { action, batch, timestamp, .. } =
             ServiceRequest::from_entry(Request { seq, ..request(ops) });
-        (action, batch.is_some(), stamp.is_some())
+        (action, batch.is_some(), timestamp.is_some())
     };
 
     let call =
         Action::CallShard { writes: true, has_long_answer: false, command: "command".into() };
-    assert_eq!(entry_with(1, vec![sharded(), Op::Batch(batch()), stamp_op()]), (call, true, true));
+    assert_eq!(
+        entry_with(1, vec![sharded(), Op::Batch(batch()), timestamp_op()]),
+        (call, true, true)
+    );
     assert!(matches!(entry_with(0, vec![raise()]), (Action::RaiseLevel { .. }, false, false)));
 
     for strays in [
         vec![raise()],
         vec![put(), sharded()],
         vec![Op::Batch(batch()), put()],
-        vec![stamp_op(), put()],
+        vec![timestamp_op(), put()],
         vec![read_index_question()],
     ] {
         assert_eq!(entry_with(1, strays.clone()), (Action::Execute(strays), false, false));
     }
-    let late_batch = entry_with(1, vec![stamp_op(), Op::Batch(batch())]);
-    assert_eq!(late_batch, (Action::Execute(vec![stamp_op()]), true, false));
+    let late_batch = entry_with(1, vec![timestamp_op(), Op::Batch(batch())]);
+    assert_eq!(late_batch, (Action::Execute(vec![timestamp_op()]), true, false));
 
     // A client can neither set the clock nor raise the level.
-    for ops in [vec![put(), stamp_op()], vec![raise()]] {
+    for ops in [vec![put(), timestamp_op()], vec![raise()]] {
         let request = ServiceRequest::from(KvCall::reading(ops.clone()).request);
-        assert_eq!((request.action, request.stamp), (Action::Execute(ops), None));
+        assert_eq!((request.action, request.timestamp), (Action::Execute(ops), None));
     }
 }
 

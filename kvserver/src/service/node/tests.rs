@@ -74,9 +74,9 @@ fn an_ordinary_request_overtakes_requests_that_wait_for_the_slow_command_slot() 
     leader.replicated().read_with(move |_| _ = released.recv());
 
     let (sender, executed) = mpsc::channel();
-    for (name, takes_turn) in [('a', true), ('b', true), ('c', true), ('p', false)] {
+    for (name, takes_slow_slot) in [('a', true), ('b', true), ('c', true), ('p', false)] {
         let mut batch = Batch::default();
-        batch.takes_turn = takes_turn;
+        batch.takes_slow_slot = takes_slow_slot;
         batch.push(1, false);
         let sender = sender.clone();
         let done = move |result: Result<_, _>| sender.send((name, result.is_ok())).unwrap();

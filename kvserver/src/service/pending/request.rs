@@ -416,7 +416,7 @@ impl PendingRequest {
 
     /// Whether this is a slow command that `leader` has not answered yet.
     pub(super) fn is_slow_command_at(&self, (_, leader): Leader) -> bool {
-        self.request.takes_turn() && self.awaited_leader() == leader
+        self.request.takes_slow_slot() && self.awaited_leader() == leader
     }
 
     /// A transfer explains why a reply is slow, and a hedge would compete with it for the link. But a change of settings

@@ -20,9 +20,9 @@ fn steady_cluster() -> Cluster {
     cluster
 }
 
-fn batch(takes_turn: bool) -> Batch {
+fn batch(takes_slow_slot: bool) -> Batch {
     let mut batch = Batch::default();
-    batch.takes_turn = takes_turn;
+    batch.takes_slow_slot = takes_slow_slot;
     batch.push(1, false);
     batch
 }

@@ -26,7 +26,7 @@ fn a_node_sends_no_request_until_it_knows_that_the_store_has_a_served_level() {
     level.hear(Level::FOUR);
 
     let mut batch = Batch::default();
-    batch.notes_deliveries = true;
+    batch.takes_leases = true;
     batch.push(1, false);
     let words = ["BLPOP", "jobs", "0"].map(Bytes::from).into();
     let pop = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
@@ -37,5 +37,5 @@ fn a_node_sends_no_request_until_it_knows_that_the_store_has_a_served_level() {
 
     level.hear(Level::OLDEST_SERVED);
     let answers = result.wait().unwrap().unwrap();
-    assert!(matches!(*answers, [Answer::Delivered(_)]), "{answers:?}");
+    assert!(matches!(*answers, [Answer::Leased(_)]), "{answers:?}");
 }

@@ -72,7 +72,7 @@ fn new_leader_notes_a_stall_before_its_first_tick_can_end_a_lock() {
 fn waiting_leader(is_first_group: bool, clock: Clock) -> State {
     let mut state = State { is_first_group, leads_in: Some(1), ..State::default() };
     state.clock.observe(Timing { clock, next_deadline: None }, at(Duration::ZERO));
-    assert_eq!(state.stamp(1, at(Duration::ZERO)), Err(NoStamp::NotYet));
+    assert_eq!(state.timestamp(1, at(Duration::ZERO)), Err(NoTimestamp::NotYet));
     state
 }
 
@@ -82,7 +82,7 @@ fn at(monotonic: Duration) -> Now {
 
 /// Runs clock polls until the queue is woken. Only the first `answering` of the other nodes reply. Returns the
 /// timestamp or the error that the waiting request then gets, and the number of polls.
-fn poll_until_done(state: &mut State, answering: u64) -> (Result<Stamp, NoStamp>, u32) {
+fn poll_until_done(state: &mut State, answering: u64) -> (Result<Timestamp, NoTimestamp>, u32) {
     let mut now = at(Duration::ZERO);
     loop {
         match state.take_task(now) {
@@ -94,7 +94,7 @@ fn poll_until_done(state: &mut State, answering: u64) -> (Result<Stamp, NoStamp>
                 }
                 state.review_wait(now);
             }
-            Some(ClockTask::WakeQueue) => return (state.stamp(1, now), state.polls.in_term),
+            Some(ClockTask::WakeQueue) => return (state.timestamp(1, now), state.polls.in_term),
             Some(ClockTask::Tick(_)) => panic!("the request comes before a tick"),
         }
     }
@@ -104,33 +104,33 @@ fn poll_until_done(state: &mut State, answering: u64) -> (Result<Stamp, NoStamp>
 fn new_leader_stamps_nothing_before_it_knows_which_clocks_count() {
     let mut state = waiting_leader(true, Clock::default());
     state.review_wait(at(Duration::ZERO));
-    assert!(!state.may_stamp(at(Duration::ZERO)));
+    assert!(!state.may_timestamp(at(Duration::ZERO)));
     assert!(matches!(poll_until_done(&mut state, 1), (Ok(_), 1)));
 
     state.note_leading(2);
     state.begin_poll(1, []);
     state.review_wait(at(Duration::ZERO));
-    assert!(!state.may_stamp(at(Duration::ZERO)), "that poll began in the earlier term");
+    assert!(!state.may_timestamp(at(Duration::ZERO)), "that poll began in the earlier term");
 }
 
 #[virtual_time::test]
 fn leader_that_hears_no_clock_waits_briefly_if_the_state_has_a_unix_time() {
     let mut state = waiting_leader(false, Clock { term: 1, ..Clock::default() });
-    let (stamp, polls) = poll_until_done(&mut state, 0);
-    assert!(stamp.is_ok());
+    let (timestamp, polls) = poll_until_done(&mut state, 0);
+    assert!(timestamp.is_ok());
     assert_eq!(polls, DOUBTING_POLLS_MAX + 1);
 }
 
 #[virtual_time::test]
 fn new_group_that_hears_no_clock_refuses_its_requests() {
     let mut state = waiting_leader(false, Clock::default());
-    assert_eq!(poll_until_done(&mut state, 0).0, Err(NoStamp::NoOtherClock));
+    assert_eq!(poll_until_done(&mut state, 0).0, Err(NoTimestamp::NoOtherClock));
 }
 
 #[virtual_time::test]
 fn first_group_that_cannot_poll_other_clocks_eventually_uses_its_own_clock() {
     let mut state = waiting_leader(true, Clock::default());
-    let (stamp, polls) = poll_until_done(&mut state, 0);
-    assert!(stamp.is_ok());
+    let (timestamp, polls) = poll_until_done(&mut state, 0);
+    assert!(timestamp.is_ok());
     assert_eq!(polls, UNANSWERED_POLLS_MAX + 1);
 }

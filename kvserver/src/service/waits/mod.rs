@@ -14,7 +14,7 @@ use std::task::Wake;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use oarlock_front_end::listeners::{Listeners, Waiter};
+use oarlock_front_end::listeners::{BlockedClient, Listeners};
 use oarlock_keyspace::commands::{Attempt, DATA_COMMANDS, Finding, WaitingCall};
 use oarlock_keyspace::{Bytes, Protocol};
 use oarlock_rpc::{Completion, codec};
@@ -133,7 +133,7 @@ struct WaitingClerks {
 }
 
 struct WaitingClerk {
-    waiter: Waiter,
+    blocked: BlockedClient,
     bytes: usize,
     /// The call of the sleeping clerk.
     held: Option<Completion>,
@@ -167,15 +167,15 @@ impl WaitingClerks {
             },
             (WaitStep::Report { is_ready }, Some(clerk)) => {
                 let finding = if is_ready { Finding::Ready } else { Finding::Nothing };
-                let attempt = clerk.waiter.next_attempt(finding);
+                let attempt = clerk.blocked.next_attempt(finding);
                 (clerk, attempt)
             }
             (WaitStep::Renew, Some(clerk)) => {
-                let attempt = clerk.waiter.take_call();
+                let attempt = clerk.blocked.take_call();
                 (clerk, attempt)
             }
             (WaitStep::Leave { has_taken: true }, Some(mut clerk)) => {
-                clerk.waiter.set_taken();
+                clerk.blocked.set_taken();
                 return reply(slot, WaitReply::NoPlace);
             }
             (WaitStep::Leave { .. }, _) | (_, None) => return reply(slot, WaitReply::NoPlace),
@@ -201,15 +201,16 @@ impl WaitingClerks {
         let call = WaitingCall::of(command, arguments, 0, Protocol::Resp3)?;
 
         let waker = Arc::new(ClerkWaker { ticket, events: self.events.clone() });
-        let (waiter, first) = Waiter::join(Arc::clone(&self.listeners), &call, false, waker.into());
-        Some((WaitingClerk { waiter, bytes, held: None, deadline: Instant::now() }, first))
+        let (blocked, first) =
+            BlockedClient::join(Arc::clone(&self.listeners), &call, false, waker.into());
+        Some((WaitingClerk { blocked, bytes, held: None, deadline: Instant::now() }, first))
     }
 
     /// Tells a woken clerk to make an attempt, by replying to its open call. If the clerk has no open call, it is told
     /// when it next calls.
     fn on_woken(&mut self, ticket: u64) {
         let sleeping = self.by_ticket.get(&ticket).filter(|clerk| clerk.held.is_some());
-        if let Some(attempt) = sleeping.and_then(|clerk| clerk.waiter.take_call()) {
+        if let Some(attempt) = sleeping.and_then(|clerk| clerk.blocked.take_call()) {
             self.release(ticket, attempt.into());
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use oarlock_keyspace::{Caller, Callers, LoginCheck};
 use oarlock_kvserver::resp::Protocol;
-use oarlock_kvserver::{Answer, Batch, Op, OpError, Receipt, Settlement, Watched};
+use oarlock_kvserver::{Answer, Batch, LeaseUpdate, Op, OpError, Receipt, Watched};
 
 use super::scene::{Scene, Sent, command, show, words_of};
 use crate::workload::commands::{CALLER, WORKER};
@@ -17,13 +17,13 @@ fn pop(scene: &mut Scene, line: &str) -> Receipt {
 }
 
 #[track_caller]
-fn settle(scene: &mut Scene, receipt: Receipt, settlement: Settlement) {
-    let answers = scene.send(Sent::InBatch, vec![Op::Settle { receipt, settlement }]);
-    assert_eq!(answers, [Answer::Integer(1)], "{settlement:?}");
+fn update_lease(scene: &mut Scene, receipt: Receipt, update: LeaseUpdate) {
+    let answers = scene.send(Sent::InBatch, vec![Op::UpdateLease { receipt, update }]);
+    assert_eq!(answers, [Answer::Integer(1)], "{update:?}");
 }
 
 #[test]
-fn deliveries_and_their_settlements_replay_as_released() {
+fn leases_and_their_updates_replay_as_released() {
     let mut scene = Scene::new();
     scene.check("RPUSH jobs a <5000> c d e f g h", ":8");
     scene.check("ZADD due 1 a 2 <5000> 3 c 4 d 5 e 6 f", ":6");
@@ -37,15 +37,15 @@ fn deliveries_and_their_settlements_replay_as_released() {
         let first = pop(&mut scene, line);
         for _ in 0..2 {
             scene.clients.wait(Duration::from_secs(8));
-            settle(&mut scene, first, Settlement::Prolong);
+            update_lease(&mut scene, first, LeaseUpdate::Extend);
         }
-        settle(&mut scene, first, Settlement::Reset);
+        update_lease(&mut scene, first, LeaseUpdate::Reset);
         scene.tick();
         scene.store.restart();
 
         let second = pop(&mut scene, line);
         assert!(second.terms().unwrap().follows_reset, "{line}");
-        settle(&mut scene, second, Settlement::HandBack);
+        update_lease(&mut scene, second, LeaseUpdate::Nack);
         scene.tick();
 
         // This element is never acknowledged, so its lease expires.
@@ -54,13 +54,13 @@ fn deliveries_and_their_settlements_replay_as_released() {
         scene.clients.wait(Duration::from_secs(11));
         scene.tick();
         let last = pop(&mut scene, line);
-        settle(&mut scene, last, Settlement::Confirm);
+        update_lease(&mut scene, last, LeaseUpdate::Ack);
     }
     assert_eq!(scene.digest(), 0x6629_6e2f);
 }
 
 #[test]
-fn pops_without_room_for_their_deliveries_replay_as_released() {
+fn pops_without_room_for_their_leases_replay_as_released() {
     let mut scene = Scene::new();
     scene.check("CONFIG SET redeliver-pops all", "+OK");
     scene.check("RPUSH long <4194304>", ":1");
@@ -77,7 +77,7 @@ fn pops_without_room_for_their_deliveries_replay_as_released() {
     scene.check("LPOP jobs", "-");
 
     for receipt in receipts {
-        settle(&mut scene, receipt, Settlement::Confirm);
+        update_lease(&mut scene, receipt, LeaseUpdate::Ack);
     }
     scene.check("FLUSHALL", "+OK");
     assert_eq!(scene.digest(), 0x1766_1491);
@@ -111,15 +111,15 @@ fn the_linked_parts_of_a_client_replay_as_released() {
     let count = command("INCR count");
     let ops = [&count, &count, &long, &count, &count, &count, &count].map(Op::clone);
 
-    for takes_turn in [false, true] {
+    for takes_slow_slot in [false, true] {
         let mut batch = Batch::default();
-        batch.takes_turn = takes_turn;
+        batch.takes_slow_slot = takes_slow_slot;
         batch.push_client(6, &[1..3, 4..6], oarlock_keyspace::ClientFlags::default());
         batch.push(1, false);
 
         let answers = scene.send(Sent::Alone, [&ops[..], &[Op::Batch(batch)]].concat());
         let postponed = answers.iter().filter(|answer| answer.is_postponed()).count();
-        assert_eq!(postponed, if takes_turn { 0 } else { 5 }, "{answers:?}");
+        assert_eq!(postponed, if takes_slow_slot { 0 } else { 5 }, "{answers:?}");
     }
     assert_eq!(scene.digest(), 0x1487_978e);
 }

@@ -35,7 +35,7 @@ pub(crate) fn replay(level: Level) -> u32 {
         );
 
         for index in 2..COMMANDS_PER_FAMILY {
-            keyspace.clock = keyspace.clock.after(&clients.stamp()).unwrap();
+            keyspace.clock = keyspace.clock.after(&clients.timestamp()).unwrap();
             keyspace.sweep(usize::MAX);
             keyspace.sweep_fields(index);
             let words = clients.any_command();
@@ -54,7 +54,7 @@ pub(crate) fn replay(level: Level) -> u32 {
             }
             transcript.note(&format!(
                 "news {}, {} bytes",
-                keyspace.activity.has_news(),
+                keyspace.activity.has_events(),
                 keyspace.charges.bytes
             ));
             transcript.note(&format!("{} steps", keyspace.charges.steps));

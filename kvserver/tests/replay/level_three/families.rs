@@ -107,7 +107,7 @@ fn send_with_each_mistake(scene: &mut Scene, template: &str) {
                 ops.push(scene.clients.command(wrong));
             }
         }
-        scene.send(Sent::InTurn, ops);
+        scene.send(Sent::InSlowSlot, ops);
     }
 }
 
@@ -117,7 +117,7 @@ fn send(scene: &mut Scene, words: Vec<Bytes>) -> Answer {
         0..=2 => Op::eval(CALLER, &["{a}list".into()], &words),
         _ => scene.clients.command(words),
     };
-    let sent = scene.clients.random.pick(&[Sent::Alone, Sent::InBatch, Sent::InTurn]);
+    let sent = scene.clients.random.pick(&[Sent::Alone, Sent::InBatch, Sent::InSlowSlot]);
     scene.send(sent, vec![op]).remove(0)
 }
 

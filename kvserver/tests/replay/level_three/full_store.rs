@@ -203,7 +203,7 @@ fn spend_reserve(scene: &mut Scene) {
     scene.send(Sent::InBatch, puts.collect());
 
     let writes = (0..400).map(|number| command(&format!("SETRANGE rq:job:{number} 9999 x")));
-    let answers = scene.send(Sent::InTurn, writes.collect());
+    let answers = scene.send(Sent::InSlowSlot, writes.collect());
     assert!(!is_refusal(&answers[50]) && is_refusal(&answers[399]), "{answers:?}");
 }
 

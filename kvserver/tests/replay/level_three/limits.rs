@@ -220,7 +220,7 @@ fn streams_that_are_read_in_portions_replay_as_released() {
     const READS: usize = 50;
 
     let mut scene = Scene::new();
-    scene.send(Sent::InTurn, vec![command("XADD stream * job <65536>"); 16]);
+    scene.send(Sent::InSlowSlot, vec![command("XADD stream * job <65536>"); 16]);
     let line = format!("XREAD STREAMS{}{}", " stream".repeat(READS), " 0".repeat(READS));
     scene.check_sent(Sent::InBatch, &line, "NeedsTurn");
     scene.check(&line, "stream\r\n*2\r\n");
@@ -251,7 +251,7 @@ fn answers_that_the_sessions_cannot_keep_replay_as_released() {
     // The result of the last slow command is kept outside the session table.
     scene.maintenance(&Maintenance::MemberMemory(1 << 30));
     let mut turn = Batch::default();
-    turn.takes_turn = true;
+    turn.takes_slow_slot = true;
     turn.push(1, false);
     let long = request_of_new_client(
         &scene,

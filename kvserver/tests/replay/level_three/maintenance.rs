@@ -49,7 +49,7 @@ pub(super) fn choice_of(
 fn requests_in_pieces_replay_as_released() {
     let mut scene = Scene::new();
     let mut request = scene.clients.request(vec![command("APPEND text <3000>")]);
-    request.stamp(scene.clients.stamp());
+    request.timestamp(scene.clients.timestamp());
     let [first, second, third] = [7, 8, 9].map(|number| pieces_of(&request, number));
 
     scene.maintenance(&first[0]);
@@ -89,8 +89,8 @@ fn pauses_of_expiry_replay_as_released() {
 
     for seconds in [2, 56] {
         scene.clients.wait(Duration::from_secs(seconds));
-        let stamp = scene.clients.stamp();
-        scene.maintenance(&Maintenance::Stall(stamp));
+        let timestamp = scene.clients.timestamp();
+        scene.maintenance(&Maintenance::Stall(timestamp));
         scene.store.restart();
     }
     scene.check("LLEN jobs", ":1");
@@ -140,8 +140,10 @@ fn evict_by(scene: &mut Scene, policy: &str) {
     };
     scene.check("CONFIG SET maxmemory 0", "+OK");
     scene.check("FLUSHALL", "+OK");
-    scene
-        .send(Sent::InTurn, names.iter().enumerate().map(add).map(|line| command(&line)).collect());
+    scene.send(
+        Sent::InSlowSlot,
+        names.iter().enumerate().map(add).map(|line| command(&line)).collect(),
+    );
     scene.check("EXPIRE key2 900", ":1");
 
     // If the data is only slightly above the limit, a key that was written after the leader chose it is not evicted.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use oarlock_kvserver::sharding::Maintenance;
-use oarlock_kvserver::{Batch, KvMachine, Level, Op, Request, Settlement};
+use oarlock_kvserver::{Batch, KvMachine, LeaseUpdate, Level, Op, Request};
 
 use super::maintenance::{choice_of, pieces_of};
 use super::scene::command;
@@ -76,14 +76,14 @@ fn take_step_of_level_three(clients: &mut Clients, store: &mut Store) {
         2..=7 => Maintenance::DiskLimit(None),
         8 => {
             clients.wait(Duration::from_secs(3));
-            Maintenance::Stall(clients.stamp())
+            Maintenance::Stall(clients.timestamp())
         }
         9..=16 => Maintenance::Resume,
         17 => Maintenance::DropPieces,
         18..=19 => return evict(clients, store),
-        20 => return pause_with_delivery(clients, store),
+        20 => return pause_with_lease(clients, store),
         21..=24 => return upload(clients, store),
-        25..=34 => return prolong_or_reset(clients, store),
+        25..=34 => return extend_or_reset(clients, store),
         _ => return,
     };
     store.apply_maintenance(&maintenance).unwrap();
@@ -99,9 +99,9 @@ fn evict(clients: &mut Clients, store: &mut Store) {
 }
 
 /// Pops an element and lets its lease expire, if the current settings make pops use leases.
-fn pause_with_delivery(clients: &mut Clients, store: &mut Store) {
+fn pause_with_lease(clients: &mut Clients, store: &mut Store) {
     let mut batch = Batch::default();
-    batch.notes_deliveries = true;
+    batch.takes_leases = true;
     batch.push(2, false);
     clients.send(
         store,
@@ -114,7 +114,7 @@ fn pause_with_delivery(clients: &mut Clients, store: &mut Store) {
 fn upload(clients: &mut Clients, store: &mut Store) {
     let ops = vec![clients.any_op()];
     let mut request = clients.request(ops);
-    request.stamp(clients.stamp());
+    request.timestamp(clients.timestamp());
 
     let count = clients.random.pick(&[2, 3, 3, 3]);
     for piece in &pieces_of(&request, request.seq)[..count] {
@@ -122,10 +122,10 @@ fn upload(clients: &mut Clients, store: &mut Store) {
     }
 }
 
-fn prolong_or_reset(clients: &mut Clients, store: &mut Store) {
+fn extend_or_reset(clients: &mut Clients, store: &mut Store) {
     if let Some(&receipt) = clients.receipts.last() {
-        let settlement = clients.random.pick(&[Settlement::Prolong, Settlement::Reset]);
-        clients.send(store, vec![Op::Settle { receipt, settlement }]);
+        let update = clients.random.pick(&[LeaseUpdate::Extend, LeaseUpdate::Reset]);
+        clients.send(store, vec![Op::UpdateLease { receipt, update }]);
     }
 }
 

@@ -36,7 +36,7 @@ fn restore(scene: &mut Scene, value: &[u8]) -> String {
     let mut words = words_of("RESTORE key 0 payload REPLACE");
     words[3] = sealed(value).into();
     let op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
-    show(&scene.send(Sent::InTurn, vec![op, command("DUMP key")])[0])
+    show(&scene.send(Sent::InSlowSlot, vec![op, command("DUMP key")])[0])
 }
 
 /// Builds the payload of a list with two elements: a string whose listpack entry has 16,383 bytes, and `A`.

@@ -22,7 +22,7 @@ pub(crate) enum Sent {
     /// As a pipeline in an ordinary batch.
     InBatch,
     /// As a pipeline in a batch that has the slow-command slot.
-    InTurn,
+    InSlowSlot,
     /// As a transaction in a batch that has the slow-command slot.
     AsTransaction,
 }
@@ -52,8 +52,8 @@ impl Scene {
     pub(crate) fn send(&mut self, sent: Sent, mut ops: Vec<Op>) -> Vec<Answer> {
         if !matches!(sent, Sent::Alone) {
             let mut batch = Batch::default();
-            batch.notes_deliveries = true;
-            batch.takes_turn = !matches!(sent, Sent::InBatch);
+            batch.takes_leases = true;
+            batch.takes_slow_slot = !matches!(sent, Sent::InBatch);
             batch.push(ops.len(), matches!(sent, Sent::AsTransaction));
             ops.push(Op::Batch(batch));
         }
@@ -63,7 +63,7 @@ impl Scene {
     /// Sends the [command] in `line` as a slow command, and checks that its answer [shows](show) the `expected` text.
     #[track_caller]
     pub(crate) fn check(&mut self, line: &str, expected: &str) {
-        self.check_sent(Sent::InTurn, line, expected);
+        self.check_sent(Sent::InSlowSlot, line, expected);
     }
 
     #[track_caller]
@@ -119,7 +119,7 @@ pub(crate) fn show(answer: &Answer) -> String {
         |reply: &[u8]| String::from_utf8_lossy(&reply[..reply.len().min(SHOWN_BYTES)]).into_owned();
     match answer {
         Answer::Reply(reply) => begin(reply),
-        Answer::Delivered(delivered) => format!("Delivered {}", begin(&delivered.reply)),
+        Answer::Leased(leased) => format!("Delivered {}", begin(&leased.reply)),
         other => format!("{other:?}"),
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use oarlock_kvserver::resp::Protocol;
 use oarlock_kvserver::{
-    Answer, Batch, Bytes, ClientId, Level, NodeClock, Now, Op, Receipt, Request, Settlement, Stamp,
-    Watched,
+    Answer, Batch, Bytes, ClientId, LeaseUpdate, Level, NodeClock, Now, Op, Receipt, Request,
+    Timestamp, Watched,
 };
 use oarlock_sync::random::SplitMix64;
 
@@ -36,7 +36,7 @@ pub(crate) struct Clients {
     numbers: [u64; SESSIONS],
     /// The latest requests, some of which are sent twice.
     sent: Vec<Request>,
-    /// The deliveries that have not been settled.
+    /// The leases that have not been settled.
     pub(crate) receipts: Vec<Receipt>,
 }
 
@@ -76,10 +76,10 @@ impl Clients {
         }
     }
 
-    pub(crate) fn stamp(&mut self) -> Stamp {
+    pub(crate) fn timestamp(&mut self) -> Timestamp {
         self.elapsed += REQUEST_INTERVAL;
         let now = Now { monotonic: self.elapsed, wall: BEGINNING + self.elapsed };
-        NodeClock::default().stamp(self.term, now)
+        NodeClock::default().timestamp(self.term, now)
     }
 
     /// Lets `time` pass without an entry.
@@ -94,7 +94,7 @@ impl Clients {
     }
 
     pub(crate) fn tick(&mut self, store: &mut Store) {
-        store.apply(&Request::tick(self.stamp())).unwrap();
+        store.apply(&Request::tick(self.timestamp())).unwrap();
     }
 
     /// Appends a tick, lets `PAUSE` pass, and appends another tick. The first tick requeues the popped elements that
@@ -110,7 +110,7 @@ impl Clients {
     fn change_leader(&mut self, store: &mut Store) {
         let ops = vec![self.any_op()];
         let mut late = self.request(ops);
-        late.stamp(self.stamp());
+        late.timestamp(self.timestamp());
 
         self.term += 1;
         self.tick(store);
@@ -124,7 +124,7 @@ impl Clients {
 
         let age = self.random.below(REPEATED_AMONG) as usize;
         if let Some(mut request) = self.sent.iter().rev().nth(age).cloned() {
-            request.stamp(self.stamp());
+            request.timestamp(self.timestamp());
             // The duplicate may be answered or refused. Either is fine here, and the transcript records which.
             drop(store.apply(&request));
         }
@@ -155,10 +155,10 @@ impl Clients {
         let mut request = self.request(ops);
 
         let mut fast_attempt = request.clone();
-        fast_attempt.ops.push(Op::Batch(Batch::trial()));
-        fast_attempt.stamp(self.stamp());
+        fast_attempt.ops.push(Op::Batch(Batch::fast_attempt()));
+        fast_attempt.timestamp(self.timestamp());
         if store.apply(&fast_attempt).unwrap()[0].is_postponed() {
-            request.stamp(self.stamp());
+            request.timestamp(self.timestamp());
             store.apply(&request).unwrap();
         }
     }
@@ -167,9 +167,9 @@ impl Clients {
     fn send_batch(&mut self, store: &mut Store) {
         let is_crowded = self.random.chance(1, 50);
         let mut batch = Batch::default();
-        batch.notes_deliveries = self.random.chance(9, 10);
+        batch.takes_leases = self.random.chance(9, 10);
 
-        let mut ops = self.settlements();
+        let mut ops = self.updates();
         batch.push(ops.len(), false);
         for _ in 0..if is_crowded { 16 } else { 1 + self.random.below(3) } {
             let is_long = is_crowded || self.random.chance(1, 30);
@@ -185,19 +185,19 @@ impl Clients {
                 (0..ops.len()).filter(|at| answers[*at].is_postponed()).collect();
             ops = postponed.iter().map(|at| ops[*at].clone()).collect();
             batch = batch.select(&postponed);
-            batch.takes_turn = true;
+            batch.takes_slow_slot = true;
         }
     }
 
     /// Returns operations that acknowledge or return about half of the leased elements. A few receipts are kept, so
     /// that their elements are settled a second time later.
-    fn settlements(&mut self) -> Vec<Op> {
+    fn updates(&mut self) -> Vec<Op> {
         let mut ops = Vec::new();
         for receipt in std::mem::take(&mut self.receipts) {
             let is_settled = self.random.chance(1, 2);
             if is_settled {
-                let settlement = self.random.pick(&[Settlement::Confirm, Settlement::HandBack]);
-                ops.push(Op::Settle { receipt, settlement });
+                let update = self.random.pick(&[LeaseUpdate::Ack, LeaseUpdate::Nack]);
+                ops.push(Op::UpdateLease { receipt, update });
             }
             if !is_settled || self.random.chance(1, 8) {
                 self.receipts.push(receipt);
@@ -210,12 +210,12 @@ impl Clients {
     pub(crate) fn send(&mut self, store: &mut Store, ops: Vec<Op>) -> Vec<Answer> {
         let mut request = self.request(ops);
         self.sent.push(request.clone());
-        request.stamp(self.stamp());
+        request.timestamp(self.timestamp());
 
         let answers = store.apply(&request).unwrap().to_vec();
         for answer in &answers {
-            if let Answer::Delivered(delivered) = answer {
-                self.receipts.push(delivered.receipt);
+            if let Answer::Leased(leased) = answer {
+                self.receipts.push(leased.receipt);
             }
         }
         answers

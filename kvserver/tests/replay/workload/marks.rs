@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 
 use oarlock_keyspace::{Database, execute};
 use oarlock_kvserver::resp::Protocol;
-use oarlock_kvserver::sharding::DELIVERIES;
+use oarlock_kvserver::sharding::LEASES;
 use oarlock_kvserver::{
-    Answer, ApplyResult, Batch, Bytes, ClientId, KvMachine, Level, Op, OpError, Refused, Request,
-    Settlement,
+    Answer, ApplyResult, Batch, Bytes, ClientId, KvMachine, LeaseUpdate, Level, Op, OpError,
+    Refused, Request,
 };
 
 use super::commands::{KEYS_OF_TYPES, PRODUCER, RESTORER, Vocabulary};
@@ -43,20 +43,20 @@ pub(crate) enum Mark {
     CommandDeniedToUser,
     UserDeleted,
     Probe,
-    Delivered,
+    Leased,
     Confirmed,
     HandedBack,
     SettledTooLate,
     ReturnedWhenOverdue,
-    NeedsTurn,
+    NeedsSlowSlot,
     Deferred,
-    TrialPostponed,
-    ExecutedInTurn,
+    FastAttemptPostponed,
+    ExecutedInSlowSlot,
     TransactionOverLimit,
     Duplicate,
     Forgotten,
-    StampOfOldLeader,
-    SnapshotWithDelivery,
+    TimestampOfOldLeader,
+    SnapshotWithLease,
     SnapshotWithGarbage,
     SnapshotWithUsers,
 }
@@ -77,20 +77,20 @@ const ALL_MARKS: [Mark; 31] = [
     Mark::CommandDeniedToUser,
     Mark::UserDeleted,
     Mark::Probe,
-    Mark::Delivered,
+    Mark::Leased,
     Mark::Confirmed,
     Mark::HandedBack,
     Mark::SettledTooLate,
     Mark::ReturnedWhenOverdue,
-    Mark::NeedsTurn,
+    Mark::NeedsSlowSlot,
     Mark::Deferred,
-    Mark::TrialPostponed,
-    Mark::ExecutedInTurn,
+    Mark::FastAttemptPostponed,
+    Mark::ExecutedInSlowSlot,
     Mark::TransactionOverLimit,
     Mark::Duplicate,
     Mark::Forgotten,
-    Mark::StampOfOldLeader,
-    Mark::SnapshotWithDelivery,
+    Mark::TimestampOfOldLeader,
+    Mark::SnapshotWithLease,
     Mark::SnapshotWithGarbage,
     Mark::SnapshotWithUsers,
 ];
@@ -100,7 +100,7 @@ const ALL_MARKS: [Mark; 31] = [
 pub(crate) struct Counts {
     level: Level,
     keys: u64,
-    deliveries: u64,
+    leases: u64,
 }
 
 impl Counts {
@@ -108,7 +108,7 @@ impl Counts {
         Self {
             level: machine.level(),
             keys: machine.gauges().keys.load(Ordering::Relaxed),
-            deliveries: machine.keyspace().tree.totals()[DELIVERIES].records,
+            leases: machine.keyspace().tree.totals()[LEASES].records,
         }
     }
 }
@@ -134,30 +134,32 @@ impl Marks {
         before: Counts,
         after: Counts,
     ) {
-        let is_tick = matches!(request.ops[..], [Op::Stamp(_)]);
+        let is_tick = matches!(request.ops[..], [Op::Timestamp(_)]);
         let follows_tick = std::mem::replace(&mut self.was_last_a_tick, is_tick);
-        let has_returned = is_tick && follows_tick && after.deliveries < before.deliveries;
+        let has_returned = is_tick && follows_tick && after.leases < before.leases;
         self.mark_if(Mark::ReturnedWhenOverdue, has_returned);
         self.mark_if(Mark::Expired, is_tick && after.keys < before.keys);
         self.mark_if(Mark::Raise, before.level < after.level);
         self.mark_if(Mark::Forgotten, *result == Err(Refused::Forgotten));
-        self.mark_if(Mark::StampOfOldLeader, *result == Err(Refused::TooEarly));
+        self.mark_if(Mark::TimestampOfOldLeader, *result == Err(Refused::TooEarly));
 
-        let (Ok(answers), [ops @ .., Op::Stamp(_)]) = (result, &request.ops[..]) else { return };
+        let (Ok(answers), [ops @ .., Op::Timestamp(_)]) = (result, &request.ops[..]) else {
+            return;
+        };
         let (ops, batch) = Batch::split(ops);
-        if batch.is_some_and(|batch| batch.is_postponed_trial(answers)) {
-            self.reached.insert(Mark::TrialPostponed);
+        if batch.is_some_and(|batch| batch.is_postponed_fast_attempt(answers)) {
+            self.reached.insert(Mark::FastAttemptPostponed);
             return;
         }
 
         let is_new = self.executed.insert((request.client, request.seq));
         self.mark_if(Mark::Duplicate, !is_new && !is_tick);
-        let takes_turn = batch.is_some_and(|batch| batch.takes_turn);
+        let takes_slow_slot = batch.is_some_and(|batch| batch.takes_slow_slot);
         for (op, answer) in ops.iter().zip(answers.iter()) {
             self.reached.extend(mark_of_answer(op, answer));
             if let (Some(words), Answer::Reply(reply)) = (op.words(), answer) {
                 let reply = String::from_utf8_lossy(reply);
-                self.mark_if(Mark::ExecutedInTurn, takes_turn && !reply.starts_with('-'));
+                self.mark_if(Mark::ExecutedInSlowSlot, takes_slow_slot && !reply.starts_with('-'));
                 self.note_reply(words, &reply, before.level);
                 self.note_permissions(op, &reply);
             }
@@ -199,7 +201,7 @@ impl Marks {
 
     /// Notes what the state that `machine` has just restored holds.
     pub(crate) fn note_snapshot(&mut self, machine: &KvMachine) {
-        self.mark_if(Mark::SnapshotWithDelivery, Counts::from_machine(machine).deliveries > 0);
+        self.mark_if(Mark::SnapshotWithLease, Counts::from_machine(machine).leases > 0);
         self.mark_if(Mark::SnapshotWithGarbage, machine.keyspace().has_garbage());
         self.mark_if(Mark::SnapshotWithUsers, machine.settings().users().get(b"ann").is_some());
 
@@ -238,17 +240,17 @@ impl Marks {
 
 fn mark_of_answer(op: &Op, answer: &Answer) -> Option<Mark> {
     let mark = match (op, answer) {
-        (_, Answer::Error(OpError::NeedsTurn)) => Mark::NeedsTurn,
+        (_, Answer::Error(OpError::NeedsSlowSlot)) => Mark::NeedsSlowSlot,
         (_, Answer::Error(OpError::Deferred)) => Mark::Deferred,
         (_, Answer::Error(OpError::OutOfMemory)) => Mark::OutOfMemory,
         (_, Answer::Error(error)) if error.is_limit_of_transaction() => Mark::TransactionOverLimit,
-        (_, Answer::Delivered(_)) => Mark::Delivered,
+        (_, Answer::Leased(_)) => Mark::Leased,
         (Op::Command { writes: false, .. }, Answer::Integer(_)) => Mark::Probe,
         (Op::IfUnchanged { .. }, Answer::Ok) => Mark::WatchHeld,
         (Op::IfUnchanged { .. }, Answer::Nil) => Mark::WatchBroken,
-        (Op::Settle { .. }, Answer::Integer(0)) => Mark::SettledTooLate,
-        (Op::Settle { settlement: Settlement::Confirm, .. }, Answer::Integer(1)) => Mark::Confirmed,
-        (Op::Settle { .. }, Answer::Integer(1)) => Mark::HandedBack,
+        (Op::UpdateLease { .. }, Answer::Integer(0)) => Mark::SettledTooLate,
+        (Op::UpdateLease { update: LeaseUpdate::Ack, .. }, Answer::Integer(1)) => Mark::Confirmed,
+        (Op::UpdateLease { .. }, Answer::Integer(1)) => Mark::HandedBack,
         _ => return None,
     };
     Some(mark)

@@ -146,9 +146,9 @@ fn apply(machine: &mut KvMachine, index: u64, request: &Request) -> ApplyResult 
 
     // The store is one of several groups. Do what a real shard state does with a client's operations: advance the
     // clock, and execute them without the session table.
-    let [ops @ .., Op::Stamp(stamp)] = &request.ops[..] else {
-        panic!("{request:?} has no stamp");
+    let [ops @ .., Op::Timestamp(timestamp)] = &request.ops[..] else {
+        panic!("{request:?} has no timestamp");
     };
-    apply(machine, index, &Request::tick(**stamp))?;
+    apply(machine, index, &Request::tick(**timestamp))?;
     Ok(machine.execute_at(index, ops))
 }

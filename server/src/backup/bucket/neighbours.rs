@@ -51,8 +51,8 @@ impl Neighbours {
         for (id, heads) in found {
             let changed_at = earlier.get(&id).and_then(|(known, changed_at)| {
                 // A head that has disappeared is no sign of life: the operator may be deleting the folder.
-                let has_news = heads.iter().any(|head| !known.contains(head));
-                if has_news { Some(now) } else { *changed_at }
+                let has_events = heads.iter().any(|head| !known.contains(head));
+                if has_events { Some(now) } else { *changed_at }
             });
             self.clusters.insert(id, (heads, changed_at));
         }

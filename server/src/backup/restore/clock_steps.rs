@@ -13,7 +13,7 @@
 
 use std::fmt;
 
-use oarlock_kvserver::Stamp;
+use oarlock_kvserver::Timestamp;
 
 use super::until::Moment;
 
@@ -41,7 +41,12 @@ impl ClockStep {
     ///
     /// A gap between the two wall-clock times proves nothing, because the group may have been unavailable. It must
     /// exceed the time that has passed on the leader's monotonic clock, which is known only within one term.
-    pub(super) fn skipping(target: Moment, last: Stamp, index: u64, next: Stamp) -> Option<Self> {
+    pub(super) fn skipping(
+        target: Moment,
+        last: Timestamp,
+        index: u64,
+        next: Timestamp,
+    ) -> Option<Self> {
         let elapsed = next.monotonic.saturating_sub(last.monotonic);
         let from = Moment(last.wall.saturating_add(elapsed));
         let to = Moment(next.wall);

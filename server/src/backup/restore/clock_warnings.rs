@@ -5,7 +5,7 @@
 //! the restore succeeds, states both timestamps, and says what to do in the other case. The cases in which the log
 //! proves that the target time is ambiguous are in `clock_steps`, and fail the restore.
 
-use oarlock_kvserver::Stamp;
+use oarlock_kvserver::Timestamp;
 use oarlock_kvserver::sharding::Maintenance;
 use oarlock_shards::GroupId;
 use oarlock_storage::Entry;
@@ -29,17 +29,17 @@ struct Jump {
 #[derive(Debug, Default)]
 pub(super) struct Jumps {
     found: Vec<Jump>,
-    last_stamp: Option<Stamp>,
+    last_timestamp: Option<Timestamp>,
 }
 
 impl Jumps {
     /// Compares the timestamp `next` of `entry` with the previous one.
-    pub(super) fn observe(&mut self, target: Moment, entry: &Entry, next: Stamp) {
+    pub(super) fn observe(&mut self, target: Moment, entry: &Entry, next: Timestamp) {
         // A request that is logged in pieces does not count, because it is timestamped long before its last piece.
         if Maintenance::is_in(&entry.data) {
             return;
         }
-        let Some(last) = self.last_stamp.replace(next) else { return };
+        let Some(last) = self.last_timestamp.replace(next) else { return };
 
         let index = entry.id.index;
         let may_be_outage = last.term != next.term;

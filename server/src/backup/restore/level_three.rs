@@ -13,7 +13,7 @@ use oarlock_keyspace::eviction::Choice;
 use oarlock_kvserver::resp::Protocol;
 use oarlock_kvserver::sharding::{Key, LogHook as _, Maintenance};
 use oarlock_kvserver::{
-    Batch, Bytes, ClientId, KvMachine, Level, NodeClock, Now, Op, Request, Stamp,
+    Batch, Bytes, ClientId, KvMachine, Level, NodeClock, Now, Op, Request, Timestamp,
 };
 use oarlock_raft::{Digest, EntryKind, StateMachine as _};
 use oarlock_rpc::codec::{self, Wire};
@@ -90,15 +90,15 @@ impl Log {
         self.push(EntryKind::NoOp, Vec::new());
     }
 
-    fn stamp(&mut self) -> Stamp {
+    fn timestamp(&mut self) -> Timestamp {
         self.elapsed += REQUEST_INTERVAL;
         let wall = BEGINNING + self.elapsed + self.clock_ahead;
-        NodeClock::default().stamp(self.term, Now { monotonic: self.elapsed, wall })
+        NodeClock::default().timestamp(self.term, Now { monotonic: self.elapsed, wall })
     }
 
     fn request(&mut self, words: Vec<Bytes>) -> Request {
         let mut batch = Batch::default();
-        batch.notes_deliveries = true;
+        batch.takes_leases = true;
         batch.push(1, false);
         let ops = vec![
             Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words },
@@ -108,7 +108,7 @@ impl Log {
         let seq = self.entries.len() as u64 + 1;
         let mut request =
             Request { client: ClientId { born: 0, nonce: 1 }, seq, acked_below: seq, ops };
-        request.stamp(self.stamp());
+        request.timestamp(self.timestamp());
         request
     }
 
@@ -148,7 +148,7 @@ impl Log {
         let entries: [Maintenance; 6] = [
             Maintenance::MemberMemory(1 << 30),
             Maintenance::DiskLimit(Some(1 << 30)),
-            Maintenance::Stall(self.stamp()),
+            Maintenance::Stall(self.timestamp()),
             Maintenance::Evict(choice),
             Maintenance::DropPieces,
             Maintenance::Resume,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use oarlock_kvserver::Stamp;
+use oarlock_kvserver::Timestamp;
 use oarlock_kvserver::sharding::{Maintenance, RequestReader};
 use oarlock_shards::GroupId;
 use oarlock_storage::inspect::{History, Scratch};
@@ -60,7 +60,7 @@ impl Log {
     }
 
     /// The index and the timestamp of the entries after `index`, including those beyond a gap in the archive.
-    fn timestamps_after(&self, index: u64) -> impl Iterator<Item = (u64, Stamp)> {
+    fn timestamps_after(&self, index: u64) -> impl Iterator<Item = (u64, Timestamp)> {
         let mut chain = Chain::at(self.folders.clone(), self.last().index.max(index) + 1);
         let archived = std::iter::from_fn(move || {
             loop {
@@ -75,7 +75,7 @@ impl Log {
         let own = self.history.entries.iter().filter(move |it| it.id.index > index).cloned();
         // Requests that are logged in pieces are left out, because they are timestamped long before their last piece.
         let whole = own.chain(archived).filter(|it| !Maintenance::is_in(&it.data));
-        whole.filter_map(move |it| Some((it.id.index, reader.read(&it)?.stamp?)))
+        whole.filter_map(move |it| Some((it.id.index, reader.read(&it)?.timestamp?)))
     }
 }
 
@@ -220,11 +220,11 @@ impl<'a> Route<'a> {
             let first_end = scan.end.last.index;
             let mut later =
                 log.timestamps_after(first_end).inspect(|(index, _)| tell(*index)).peekable();
-            let around_end = scan.end.stamp.zip(later.peek().copied());
+            let around_end = scan.end.timestamp.zip(later.peek().copied());
             let step_forward = around_end
                 .and_then(|(last, (index, next))| ClockStep::skipping(target, last, index, next));
 
-            let later = later.map(|(index, stamp)| (index, Moment(stamp.wall)));
+            let later = later.map(|(index, timestamp)| (index, Moment(timestamp.wall)));
             if let Some(step) = step_affecting(target, later).or(step_forward) {
                 clock_doubt = Some(describe_step(group, step, target, first_end));
                 if step.to <= target {

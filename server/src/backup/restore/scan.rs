@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use oarlock_kvserver::sharding::{Maintenance, RequestReader};
-use oarlock_kvserver::{ClientId, Stamp};
+use oarlock_kvserver::{ClientId, Timestamp};
 use oarlock_shards::node::logged::{GroupDependency, dependency_of, is_undated_write};
 use oarlock_shards::{GroupId, Move};
 use oarlock_storage::{Entry, EntryId};
@@ -48,19 +48,19 @@ pub(super) struct LogPosition {
     /// The last timestamp up to this position.
     pub(super) time: Option<Moment>,
     /// The same timestamp, with the leader's term and monotonic time.
-    pub(super) stamp: Option<Stamp>,
+    pub(super) timestamp: Option<Timestamp>,
     /// The index of the first write after that timestamp, if there is one. Such a write has no timestamp of its own.
     pub(super) undated: Option<u64>,
 }
 
 impl LogPosition {
     /// The position after the next entry, `last`. `undated` is that entry's index if it is a write without a timestamp.
-    fn after(self, last: EntryId, stamp: Option<Stamp>, undated: Option<u64>) -> Self {
+    fn after(self, last: EntryId, timestamp: Option<Timestamp>, undated: Option<u64>) -> Self {
         Self {
             last,
-            time: stamp.map(|it| Moment(it.wall)).or(self.time),
-            stamp: stamp.or(self.stamp),
-            undated: self.undated.or(undated).filter(|_| stamp.is_none()),
+            time: timestamp.map(|it| Moment(it.wall)).or(self.time),
+            timestamp: timestamp.or(self.timestamp),
+            undated: self.undated.or(undated).filter(|_| timestamp.is_none()),
         }
     }
 }
@@ -105,13 +105,13 @@ pub(super) fn scan(
 
     for entry in entries {
         let request = reader.read(&entry);
-        let stamp = request.as_ref().and_then(|it| it.stamp);
-        let time = stamp.map(|it| Moment(it.wall));
+        let timestamp = request.as_ref().and_then(|it| it.timestamp);
+        let time = timestamp.map(|it| Moment(it.wall));
         let link = request.as_ref().and_then(dependency_of);
         found.first_time = found.first_time.or(time);
 
-        if let (Goal::Time(target), Some(stamp)) = (goal, stamp) {
-            found.jumps.observe(target, &entry, stamp);
+        if let (Goal::Time(target), Some(timestamp)) = (goal, timestamp) {
+            found.jumps.observe(target, &entry, timestamp);
         }
 
         let target = goal.moment().filter(|_| entry.id.index >= trusted_from);
@@ -157,7 +157,7 @@ pub(super) fn scan(
         found.last_step = step_at(&entry, position.time, time).or(found.last_step);
         let undated = request.is_some_and(|it| is_undated_write(&it)).then_some(entry.id.index);
         found.dated_from = found.dated_from.or(time).filter(|_| undated.is_none());
-        position = position.after(entry.id, stamp, undated);
+        position = position.after(entry.id, timestamp, undated);
     }
 
     let mut must_begin_by = goal.moment();

@@ -46,7 +46,7 @@ pub(super) fn run(input: &[u8]) -> bool {
     let RecordedCommand { group, state, index, .. } = choose(&RECORDED_COMMANDS, *step);
     let mut replica = Replica { machine: open(*group, state.clone()), index: *index };
 
-    let batch = choose(&[None, Some(Batch::trial())], *notes).clone();
+    let batch = choose(&[None, Some(Batch::fast_attempt())], *notes).clone();
     let call =
         |writes| with_batch(vec![Op::Sharded { writes, call: command.into() }], batch.clone());
     replica.read(&call(false));

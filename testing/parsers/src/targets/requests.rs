@@ -7,8 +7,8 @@
 use oarlock_keyspace::users::DEFAULT_USER;
 use oarlock_keyspace::{Protocol, Watched};
 use oarlock_kvserver::{
-    Answer, Batch, Bytes, ClientId, Condition, Expiry, KvCall, KvMachine, Level, Op, Request,
-    Settlement,
+    Answer, Batch, Bytes, ClientId, Condition, Expiry, KvCall, KvMachine, LeaseUpdate, Level, Op,
+    Request,
 };
 use oarlock_rpc::codec;
 
@@ -45,8 +45,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     batch.push(2, true);
     batch.push(1, false);
 
-    let mut seeds =
-        vec![seed(0, delivery(Settlement::HandBack)), seed(1, delivery(Settlement::Confirm))];
+    let mut seeds = vec![seed(0, lease(LeaseUpdate::Nack)), seed(1, lease(LeaseUpdate::Ack))];
     for (nth, lines) in data_dialogues().iter().step_by(DIALOGUE_STRIDE).enumerate() {
         let ops: Vec<Op> = lines.iter().map(|line| op_of(line)).collect();
         let (first, later) = ops.split_at(ops.len() / 2);
@@ -72,15 +71,15 @@ fn seed(level: u8, requests: Vec<Vec<Op>>) -> Vec<u8> {
 }
 
 /// Two requests: a pop that creates a lease, and the ack or nack for that lease.
-fn delivery(settlement: Settlement) -> Vec<Vec<Op>> {
+fn lease(update: LeaseUpdate) -> Vec<Vec<Op>> {
     let mut batch = Batch::default();
     batch.push(2, false);
-    batch.notes_deliveries = true;
+    batch.takes_leases = true;
     let pop = vec![op_of("RPUSH k a b"), op_of("BLPOP k 0"), Op::Batch(batch)];
 
     let answers = Replica::new(KvMachine::default(), Level::HIGHEST).write(pop.clone());
-    let Ok([_, Answer::Delivered(delivered)]) = answers.as_deref() else { panic!("{answers:?}") };
-    vec![pop, vec![Op::Settle { receipt: delivered.receipt, settlement }]]
+    let Ok([_, Answer::Leased(leased)]) = answers.as_deref() else { panic!("{answers:?}") };
+    vec![pop, vec![Op::UpdateLease { receipt: leased.receipt, update }]]
 }
 
 fn typed_ops() -> Vec<Op> {

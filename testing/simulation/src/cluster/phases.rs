@@ -67,8 +67,8 @@ impl Cluster {
         self.demand_recovery();
         self.demand_steady_state();
         if self.config.workload.has_queues {
-            self.wait_for(Invariant::DeliveriesEnd, RETURNED_WITHIN, |cluster| {
-                cluster.queues.model.are_deliveries_over()
+            self.wait_for(Invariant::LeasesEnd, RETURNED_WITHIN, |cluster| {
+                cluster.queues.model.are_leases_over()
             });
             self.settle();
         }

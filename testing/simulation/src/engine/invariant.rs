@@ -191,7 +191,7 @@ invariants! {
         ChunksHaveOneOwner = 202,
         /// A popped job is leased to its worker, and the lease has a unique id (its receipt). If the worker never
         /// acknowledges the job, the job returns to its queue, but not before the lease expires.
-        DeliveriesEnd = 203,
+        LeasesEnd = 203,
     }
     waiters {
         /// If a node has applied every committed entry and a queue has jobs, at least one of the

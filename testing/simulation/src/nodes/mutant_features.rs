@@ -8,7 +8,7 @@ use super::features::Features;
 /// The features that trigger `mistake`, including the workloads that detect it.
 pub(crate) fn features_for(mistake: It) -> Features {
     let names = match mistake {
-        It::WaitersStayBlind => "jobs,full-disk",
+        It::BlockedClientsStayBlind => "jobs,full-disk",
         It::InvitesWhileStalled => "probes,full-disk",
         It::ConfirmsAtReset => "jobs",
         It::TrustsOwnUsers => "users,full-disk",
@@ -32,9 +32,9 @@ pub(crate) fn features_for(mistake: It) -> Features {
         It::WritesForDepartedClients | It::SendsWritesFromBeforePause => "late-writes,pause",
         It::KilledClientsGoOn | It::AnswersKillAtOnce => "client-kills",
         It::ForgetsLongReplies => "long-replies,kill,stop",
-        It::SharesTurnWithPipeline => "locks",
+        It::SharesSlowSlotWithPipeline => "locks",
         It::TrustsGateways => "permissions,gateways",
-        It::TakesNewsOfOldInterest => "new-channels,only-gateways",
+        It::TakesEventsOfOldInterest => "new-channels,only-gateways",
         It::WaitsForSilentNode => "probes,only-gateways,pause",
     };
     names.parse().expect("these are names of features")

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use oarlock_kvserver::{KvMachine, NodeClock, Now, Request, Stamp};
+use oarlock_kvserver::{KvMachine, NodeClock, Now, Request, Timestamp};
 use oarlock_raft::PeerId;
 use oarlock_raft::simulation::Peer;
 use oarlock_rpc::codec;
@@ -148,7 +148,7 @@ impl World {
             } else {
                 let mut entry = request.to_batch(index);
                 if let Some(time) = time {
-                    entry.stamp(stamp(peer, time));
+                    entry.timestamp(timestamp(peer, time));
                 }
                 let command = codec::encode(&entry).expect("the request is small");
                 peer.submit_with(command.into(), now, move |result| {
@@ -170,7 +170,7 @@ impl World {
         if self.replica(run).is_some_and(|it| it.peer.machine().timing().next_deadline.is_some()) {
             self.step_peer(run, |peer, now| {
                 let tick =
-                    codec::encode(&Request::tick(stamp(peer, time))).expect("a tick is small");
+                    codec::encode(&Request::tick(timestamp(peer, time))).expect("a tick is small");
                 peer.submit_with(tick.into(), now, drop);
             });
         }
@@ -180,6 +180,6 @@ impl World {
 /// Returns the timestamp that `leader` attaches to an entry. In this simulation, a new leader never knows the clock of
 /// its predecessor. A group's replicated clock therefore stands still during a leader change, and falls behind the
 /// clocks of other groups.
-fn stamp(leader: &Peer<KvMachine>, time: Duration) -> Stamp {
-    NodeClock::default().stamp(leader.current_term(), Now { monotonic: time, wall: time })
+fn timestamp(leader: &Peer<KvMachine>, time: Duration) -> Timestamp {
+    NodeClock::default().timestamp(leader.current_term(), Now { monotonic: time, wall: time })
 }

@@ -75,7 +75,7 @@ impl World {
         self.wait_for(Invariant::MigrationsFinish, Self::are_requests_answered);
         self.wait_for(Invariant::PlacementIsEven, Self::are_leaders_even);
         self.wait_for(Invariant::NothingLeftBehind, Self::are_folders_as_wanted);
-        self.check_deliveries_end();
+        self.check_leases_end();
         self.wait_for(Invariant::ChangesEnd, |world| {
             world.have_changes_ended().and(world.have_replicas_caught_up())
         });
@@ -232,13 +232,13 @@ impl World {
 
     /// Checks that each job whose worker never acknowledged it has returned to its queue. First waits until the leases
     /// of all such jobs must have expired.
-    fn check_deliveries_end(&mut self) {
-        if self.records.has_lost_majority || self.oracle.queues.are_deliveries_over() {
+    fn check_leases_end(&mut self) {
+        if self.records.has_lost_majority || self.oracle.queues.are_leases_over() {
             return;
         }
         self.run_for(RETURNED_WITHIN / CLOCK_SPEED + 2 * self.config.tick_interval_max);
-        let are_over = self.oracle.queues.are_deliveries_over();
-        self.engine.require(Invariant::DeliveriesEnd, are_over, || {
+        let are_over = self.oracle.queues.are_leases_over();
+        self.engine.require(Invariant::LeasesEnd, are_over, || {
             "a forgotten delivery has not returned".to_owned()
         });
     }

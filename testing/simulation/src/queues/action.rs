@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use oarlock_keyspace::commands::{DATA_COMMANDS, WaitingCall};
 use oarlock_kvserver::resp::Protocol;
-use oarlock_kvserver::{Bytes, Op, Receipt, Settlement, key_slot};
+use oarlock_kvserver::{Bytes, LeaseUpdate, Op, Receipt, key_slot};
 
 /// The length of a job. Five fill a chunk.
 const JOB_BYTES: usize = 700;
@@ -85,7 +85,7 @@ impl Queue {
 pub(crate) enum Action {
     Push(Range<Job>),
     Pop,
-    Settle(Receipt, Settlement),
+    Settle(Receipt, LeaseUpdate),
     Delete,
     CopyTo(usize),
     /// Renames a spare key to the other one.
@@ -99,7 +99,7 @@ impl Action {
         let key = queue.key();
         let text = |number: u128| Bytes::from(number.to_string().as_str());
         let words = match (self.clone(), queue) {
-            (Self::Settle(receipt, settlement), _) => return Op::Settle { receipt, settlement },
+            (Self::Settle(receipt, update), _) => return Op::UpdateLease { receipt, update },
             (Self::Push(jobs), Queue::List) => {
                 let elements = jobs.map(|job| bytes_of(job).into());
                 ["rpush".into(), key].into_iter().chain(elements).collect()

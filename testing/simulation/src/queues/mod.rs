@@ -2,7 +2,7 @@
 //! 203.
 //!
 //! The store keeps the elements of a collection in blocks called *chunks*. The jobs are so long that a few of them fill
-//! a chunk. Producers push jobs, and workers pop them with a lease (a *delivery* in the code). A worker then
+//! a chunk. Producers push jobs, and workers pop them with a lease. A worker then
 //! acknowledges the job (ack), returns it to the queue (nack), or lets the lease expire. Other clients copy, rename,
 //! expire and delete the queues' keys, so that chunks move between keys and become garbage.
 //!

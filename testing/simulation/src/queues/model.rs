@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use oarlock_kvserver::{Answer, Op, Receipt, Settlement};
+use oarlock_kvserver::{Answer, LeaseUpdate, Op, Receipt};
 use oarlock_sync::random::SplitMix64;
 
 use super::action::{Action, Job, Queue, jobs_in};
@@ -27,15 +27,15 @@ pub(crate) const RETURNED_WITHIN: Duration = secs(12);
 const WAITING_JOBS: usize = 8;
 const SPARE_KEY_LIFE: Range<Duration> = millis(50)..secs(3);
 /// The share of popped jobs whose worker dies without acknowledging them. Of the remaining jobs, the share
-/// `HAND_BACK_PERMILLE` is returned to the queue by its worker.
+/// `NACK_PERMILLE` is returned to the queue by its worker.
 const FORGOTTEN_PERMILLE: u64 = 250;
-const HAND_BACK_PERMILLE: u64 = 200;
+const NACK_PERMILLE: u64 = 200;
 
 /// Names an action that a client has begun.
 pub(crate) type ActionId = usize;
 
 #[derive(Clone, Debug)]
-struct Delivery {
+struct Lease {
     job: Job,
     receipt: Receipt,
     earliest_return: Duration,
@@ -52,7 +52,7 @@ struct SpareKey {
 struct QueueState {
     waiting: Vec<Job>,
     /// Oldest first.
-    deliveries: Vec<Delivery>,
+    leases: Vec<Lease>,
     spares: [SpareKey; 2],
 }
 
@@ -94,13 +94,13 @@ impl Queues {
     ) -> (ActionId, Op) {
         let state = &self.states[queue as usize];
         let spare = random.index(2);
-        let settled = state.deliveries.iter().find(|delivery| !delivery.is_forgotten);
+        let settled = state.leases.iter().find(|lease| !lease.is_forgotten);
 
         let action = match (random.below(20), settled) {
-            (0..6, Some(delivery)) if random.permille(HAND_BACK_PERMILLE) => {
-                Action::Settle(delivery.receipt, Settlement::HandBack)
+            (0..6, Some(lease)) if random.permille(NACK_PERMILLE) => {
+                Action::Settle(lease.receipt, LeaseUpdate::Nack)
             }
-            (0..6, Some(delivery)) => Action::Settle(delivery.receipt, Settlement::Confirm),
+            (0..6, Some(lease)) => Action::Settle(lease.receipt, LeaseUpdate::Ack),
             (0..12, _) if random.index(2 * WAITING_JOBS) < state.waiting.len() => Action::Pop,
             (0..12, _) => {
                 let first = self.next_job;
@@ -133,8 +133,8 @@ impl Queues {
     }
 
     /// Whether every lease has been acked or has expired.
-    pub(crate) fn are_deliveries_over(&self) -> bool {
-        self.states.iter().all(|state| state.deliveries.is_empty())
+    pub(crate) fn are_leases_over(&self) -> bool {
+        self.states.iter().all(|state| state.leases.is_empty())
     }
 
     /// Checks what an entry has done to a queue. Each entry is passed once, in the order of the
@@ -145,21 +145,21 @@ impl Queues {
         let before = &mut self.states[queue as usize];
 
         let confirmed = match action {
-            Some(((_, Action::Settle(receipt, Settlement::Confirm), _), Answer::Integer(1))) => {
+            Some(((_, Action::Settle(receipt, LeaseUpdate::Ack), _), Answer::Integer(1))) => {
                 Some(*receipt)
             }
             _ => None,
         };
         let popped = match action {
-            Some((_, Answer::Delivered(delivered))) => jobs_in(&delivered.reply).first().copied(),
+            Some((_, Answer::Leased(leased))) => jobs_in(&leased.reply).first().copied(),
             _ => None,
         };
-        let is_gone = |delivery: &mut Delivery| {
+        let is_gone = |lease: &mut Lease| {
             let is_still_delivered =
-                observed.delivered.contains(&delivery.job) && popped != Some(delivery.job);
-            !is_still_delivered && confirmed != Some(delivery.receipt)
+                observed.leased.contains(&lease.job) && popped != Some(lease.job);
+            !is_still_delivered && confirmed != Some(lease.receipt)
         };
-        let returned: Vec<Delivery> = before.deliveries.extract_if(.., is_gone).collect();
+        let returned: Vec<Lease> = before.leases.extract_if(.., is_gone).collect();
         before.put_back(&returned, applied, engine);
 
         // A copy of the queue whose TTL has run out may or may not have been deleted before the action. There are two
@@ -188,12 +188,12 @@ impl Queues {
     /// Called after a pop. Checks that the id (receipt) of the new lease is unique, and decides at random whether the
     /// worker dies without acknowledging the job.
     fn note_pop<E>(&mut self, queue: Queue, engine: &mut Engine<E>) {
-        let delivery = self.states[queue as usize].deliveries.last_mut().expect("a job was popped");
-        delivery.is_forgotten = engine.random.permille(FORGOTTEN_PERMILLE);
+        let lease = self.states[queue as usize].leases.last_mut().expect("a job was popped");
+        lease.is_forgotten = engine.random.permille(FORGOTTEN_PERMILLE);
 
-        let earlier = self.receipts.insert(format!("{:?}", delivery.receipt), delivery.job);
-        engine.require(Invariant::DeliveriesEnd, earlier.is_none(), || {
-            format!("{delivery:?} has the receipt of job {earlier:?}")
+        let earlier = self.receipts.insert(format!("{:?}", lease.receipt), lease.job);
+        engine.require(Invariant::LeasesEnd, earlier.is_none(), || {
+            format!("{lease:?} has the receipt of job {earlier:?}")
         });
     }
 }
@@ -202,28 +202,23 @@ impl QueueState {
     fn observation(&self) -> Observation {
         Observation {
             waiting: self.waiting.clone(),
-            delivered: self.deliveries.iter().map(|delivery| delivery.job).collect(),
+            leased: self.leases.iter().map(|lease| lease.job).collect(),
             spares: self.spares.clone().map(|spare| spare.jobs),
         }
     }
 
     /// Moves the jobs of the `returned` leases back to the front of the queue. Checks that none of those leases has
     /// ended too early.
-    fn put_back<E>(
-        &mut self,
-        returned: &[Delivery],
-        applied: &Applied<'_>,
-        engine: &mut Engine<E>,
-    ) {
+    fn put_back<E>(&mut self, returned: &[Lease], applied: &Applied<'_>, engine: &mut Engine<E>) {
         let Applied { queue, observed, has_arrived, now, .. } = *applied;
-        for delivery in returned {
+        for lease in returned {
             engine.count(Counter::JobsReturned);
-            engine.require(Invariant::DeliveriesEnd, now >= delivery.earliest_return, || {
-                format!("{delivery:?} has ended at {now:?}; {queue:?} is {observed:?}")
+            engine.require(Invariant::LeasesEnd, now >= lease.earliest_return, || {
+                format!("{lease:?} has ended at {now:?}; {queue:?} is {observed:?}")
             });
         }
 
-        let mut jobs: Vec<Job> = returned.iter().map(|delivery| delivery.job).collect();
+        let mut jobs: Vec<Job> = returned.iter().map(|lease| lease.job).collect();
         if has_arrived {
             // The queue has just been migrated. Its jobs may have returned in several separate entries of the source
             // group, so their order is unknown. Accept the order that the store shows.
@@ -257,11 +252,11 @@ impl QueueState {
                 }
             }
             Action::Pop => return self.pop(began, answer),
-            Action::Settle(receipt, settlement) => {
-                let at = self.deliveries.iter().position(|delivery| delivery.receipt == receipt);
-                match (at, settlement) {
-                    (Some(at), Settlement::Confirm) => _ = self.deliveries.remove(at),
-                    (Some(at), _) => self.deliveries[at].earliest_return = began,
+            Action::Settle(receipt, update) => {
+                let at = self.leases.iter().position(|lease| lease.receipt == receipt);
+                match (at, update) {
+                    (Some(at), LeaseUpdate::Ack) => _ = self.leases.remove(at),
+                    (Some(at), _) => self.leases[at].earliest_return = began,
                     (None, _) => {}
                 }
                 return *answer == Answer::Integer(at.is_some().into());
@@ -289,15 +284,15 @@ impl QueueState {
     }
 
     fn pop(&mut self, began: Duration, answer: &Answer) -> bool {
-        let Answer::Delivered(delivered) = answer else { return self.waiting.is_empty() };
+        let Answer::Leased(leased) = answer else { return self.waiting.is_empty() };
         if self.waiting.is_empty() {
             return false;
         }
 
         let job = self.waiting.remove(0);
         let earliest_return = began + RETURNS_AFTER;
-        let receipt = delivered.receipt;
-        self.deliveries.push(Delivery { job, receipt, earliest_return, is_forgotten: false });
-        jobs_in(&delivered.reply) == [job]
+        let receipt = leased.receipt;
+        self.leases.push(Lease { job, receipt, earliest_return, is_forgotten: false });
+        jobs_in(&leased.reply) == [job]
     }
 }

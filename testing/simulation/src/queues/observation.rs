@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use oarlock_keyspace::key::DELIVERIES;
+use oarlock_keyspace::key::LEASES;
 use oarlock_keyspace::{Answer, Bytes, Database, Keyspace, execute};
 
 use super::action::{Job, Queue, jobs_in};
@@ -11,7 +11,7 @@ use super::action::{Job, Queue, jobs_in};
 pub(crate) struct Observation {
     pub(super) waiting: Vec<Job>,
     /// The jobs that are leased.
-    pub(super) delivered: BTreeSet<Job>,
+    pub(super) leased: BTreeSet<Job>,
     pub(super) spares: [Vec<Job>; 2],
 }
 
@@ -20,10 +20,10 @@ impl Observation {
     pub(crate) fn of(queue: Queue, keyspace: &Keyspace) -> Self {
         let jobs_at = |key| read_jobs(queue, key, keyspace);
         let records = keyspace.moving_records(queue.slot()..queue.slot() + 1, None);
-        let deliveries = records.filter(|(key, _)| key.space() == DELIVERIES);
+        let leases = records.filter(|(key, _)| key.space() == LEASES);
         Self {
             waiting: jobs_at(queue.key()),
-            delivered: deliveries.flat_map(|(_, value)| jobs_in(value.bytes)).collect(),
+            leased: leases.flat_map(|(_, value)| jobs_in(value.bytes)).collect(),
             spares: [0, 1].map(|spare| jobs_at(queue.spare_key(spare))),
         }
     }

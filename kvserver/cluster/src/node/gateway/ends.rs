@@ -100,7 +100,7 @@ impl GroupEnds {
 
     /// Resends the outstanding polls that were sent with an older version of the `Interest`.
     pub(super) fn renew_questions(self: &Arc<Self>) {
-        if NodeMistake::TakesNewsOfOldInterest.is_made() {
+        if NodeMistake::TakesEventsOfOldInterest.is_made() {
             return;
         }
         let ids: Vec<_> = self.questions.lock().open.keys().copied().collect();
@@ -186,7 +186,7 @@ impl GroupEnds {
     /// poll is resent instead.
     fn on_feed_reply(self: &Arc<Self>, id: u64, version: u64, reply: Option<Vec<u8>>) {
         if version < self.listeners.interest.version()
-            && !NodeMistake::TakesNewsOfOldInterest.is_made()
+            && !NodeMistake::TakesEventsOfOldInterest.is_made()
         {
             return self.ask(id);
         }

@@ -120,7 +120,11 @@ fn ops_of(command: &mut ShardCommand, group: GroupId) -> Option<Vec<&mut Op>> {
 fn is_of_client(op: &Op) -> bool {
     !matches!(
         op,
-        Op::Stamp(_) | Op::Sharded { .. } | Op::RaiseLevel { .. } | Op::Batch(_) | Op::Callers(_)
+        Op::Timestamp(_)
+            | Op::Sharded { .. }
+            | Op::RaiseLevel { .. }
+            | Op::Batch(_)
+            | Op::Callers(_)
     )
 }
 

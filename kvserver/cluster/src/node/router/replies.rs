@@ -36,7 +36,7 @@ impl BroadcastAnswers {
 
     /// Whether `group` has postponed the broadcast until it gets the slow-command slot.
     pub(super) fn is_slow_command_at(&self, group: GroupId) -> bool {
-        let needs_slot = Answer::Error(OpError::NeedsTurn);
+        let needs_slot = Answer::Error(OpError::NeedsSlowSlot);
         self.latest.get(&group).is_some_and(|(_, answer)| *answer == needs_slot)
     }
 

@@ -130,12 +130,12 @@ impl PendingOp {
     }
 
     /// Whether the operation must not be sent again once it has been executed. That holds for all writes, with two
-    /// exceptions that are idempotent. One is a command on the script cache. The other is `Op::Settle`, which
+    /// exceptions that are idempotent. One is a command on the script cache. The other is `Op::UpdateLease`, which
     /// acknowledges, returns or extends the lease on a popped element.
     fn must_not_repeat(&self) -> bool {
         !self.op.is_read()
             && self.scope != Scope::AllScripts
-            && !matches!(self.op, Op::Settle { .. })
+            && !matches!(self.op, Op::UpdateLease { .. })
     }
 
     fn slot(&self) -> Option<u16> {
@@ -235,7 +235,7 @@ impl PendingRequest {
             let command = ShardCommand::Broadcast(self.ops[position].op.clone());
             let mut call = self.call(group, command, vec![position]);
             if let Some(batch) = &mut call.batch {
-                batch.takes_turn |= self.broadcast_answers.is_slow_command_at(group);
+                batch.takes_slow_slot |= self.broadcast_answers.is_slow_command_at(group);
             }
             call
         };

@@ -190,7 +190,7 @@ fn garbage_that_the_old_group_has_not_freed_yet_is_freed_by_the_new_group() {
         Step::Install(page) if page.is_last => {
             has_moved_garbage = groups.first.machine.keyspace().has_garbage();
         }
-        Step::Install(page) if page.to.keys_stamp == 0 && page.from != Cursor::default() => {
+        Step::Install(page) if page.to.keys_version == 0 && page.from != Cursor::default() => {
             groups.send(FIRST, &format!("del {TAG}")).unwrap();
         }
         _ => {}

@@ -11,7 +11,7 @@ use crate::placement::Move;
 const PAGE_BYTES: u32 = 1;
 /// More steps than any move here has.
 const STEPS_MAX: usize = 16;
-/// After this time all keys have expired, and the delivery is overdue.
+/// After this time all keys have expired, and the lease is overdue.
 const LATE: Duration = Duration::from_secs(60);
 
 /// What the two groups have done by themselves.
@@ -56,7 +56,7 @@ impl Scene {
             ["set {a} v px 5000", "rpush {a}list x", "pexpire {a}list 5000", "rpush {a}jobs x y"];
         groups.apply(FIRST, writes.map(command).into());
         let mut batch = Batch::default();
-        batch.notes_deliveries = true;
+        batch.takes_leases = true;
         batch.push(1, false);
         groups.apply(FIRST, vec![command("blpop {a}jobs 0"), Op::Batch(batch)]);
 

@@ -4,7 +4,7 @@
 use oarlock_keyspace::eviction::Choice;
 use oarlock_keyspace::{Callers, LoginCheck};
 use oarlock_kvserver::sharding::{Key, Maintenance};
-use oarlock_kvserver::{Bytes, Settlement, VALUE_BYTES_MAX};
+use oarlock_kvserver::{Bytes, LeaseUpdate, VALUE_BYTES_MAX};
 
 use super::seeded::{PAGE_BYTES, Run, STAYING_TAG, command, output_of};
 use super::*;
@@ -74,15 +74,15 @@ fn take_step_of_level_three(run: &mut Run) {
     match run.random.below(12) {
         0 => evict(run, group),
         1 => {
-            let stamp = run.stamp();
-            run.apply(group, &Maintenance::<Bytes>::Stall(stamp));
+            let timestamp = run.timestamp();
+            run.apply(group, &Maintenance::<Bytes>::Stall(timestamp));
         }
         2..=4 => _ = run.apply(group, &Maintenance::<Bytes>::Resume),
         5 | 6 => {
             let Some(&receipt) = run.receipts.last() else { return };
-            let settlement = run.random.pick(&[Settlement::Prolong, Settlement::Reset]);
-            let answer = execute(run, group, Op::Settle { receipt, settlement });
-            run.mark_if("a reset", settlement == Settlement::Reset && answer == Answer::Integer(1));
+            let update = run.random.pick(&[LeaseUpdate::Extend, LeaseUpdate::Reset]);
+            let answer = execute(run, group, Op::UpdateLease { receipt, update });
+            run.mark_if("a reset", update == LeaseUpdate::Reset && answer == Answer::Integer(1));
         }
         7 if run.random.chance(1, 3) => merge(run),
         _ => {}
@@ -172,7 +172,7 @@ pub(super) fn replay(level: Level) -> u64 {
 fn tick_both_groups(run: &mut Run) {
     run.now += Duration::from_millis(100);
     for group in [FIRST, SECOND] {
-        let tick = Request::tick(run.stamp());
+        let tick = Request::tick(run.timestamp());
         run.apply(group, &tick);
         run.restart(group);
     }

@@ -103,7 +103,9 @@ impl TwoGroups {
         let index = self.index + 1;
         let client = ClientId { born: 0, nonce: 1 };
         let mut request = Request { client, seq: index, acked_below: index, ops };
-        request.stamp(NodeClock::default().stamp(1, Now { monotonic: self.now, wall: self.now }));
+        request.timestamp(
+            NodeClock::default().timestamp(1, Now { monotonic: self.now, wall: self.now }),
+        );
         self.apply_request(group, request)
     }
 
@@ -393,9 +395,12 @@ fn a_clerks_request_that_exceeds_its_fast_attempt_is_executed_afterwards() {
     let call = Op::Sharded { writes: true, call: codec::encode(&command).unwrap().into() };
     let client = ClientId { born: 0, nonce: 1 };
     let request = |ops| Request { client, seq: 1, acked_below: 1, ops };
-    let fast_attempt = || request(vec![call.clone(), Op::Batch(Batch::trial())]);
+    let fast_attempt = || request(vec![call.clone(), Op::Batch(Batch::fast_attempt())]);
 
-    assert_eq!(*machine.apply_at(2, fast_attempt()).unwrap(), [Answer::Error(OpError::NeedsTurn)]);
+    assert_eq!(
+        *machine.apply_at(2, fast_attempt()).unwrap(),
+        [Answer::Error(OpError::NeedsSlowSlot)]
+    );
     assert_eq!(machine.value(b"n"), None);
     let answers = machine.apply_at(3, request(vec![call.clone()])).unwrap();
     assert_eq!(machine.apply_at(4, fast_attempt()).unwrap(), answers, "a retry is a duplicate");

@@ -6,8 +6,8 @@
 //! scripts, because this crate can be built without scripting.
 
 use oarlock_keyspace::Charges;
-use oarlock_kvserver::sharding::{CHUNKS, CURSORS_PER_SLOT, DELIVERIES};
-use oarlock_kvserver::{KvReply, Receipt, Settlement, Stamp};
+use oarlock_kvserver::sharding::{CHUNKS, CURSORS_PER_SLOT, LEASES};
+use oarlock_kvserver::{KvReply, LeaseUpdate, Receipt, Timestamp};
 use oarlock_raft::{PeerId, StateMachine as _};
 use oarlock_rpc::codec::Wire;
 use oarlock_storage::Payload;
@@ -32,18 +32,18 @@ const CASES: [&str; 16] = [
     "a broadcast",
     "a change of settings",
     "a clerk's duplicate",
-    "a delivery",
-    "a delivery at the new group",
+    "a lease",
+    "a lease at the new group",
     "a flush during a move",
     "a kept move",
     "a page of a scan",
     "a page with chunks",
     "a postponed command",
-    "a postponed trial",
+    "a postponed fast attempt",
     "a read",
     "a refused change",
     "a request that has passed no router",
-    "a settlement at the new group",
+    "an ack or nack at the new group",
     "an operation at the wrong group",
 ];
 
@@ -99,9 +99,9 @@ impl Run {
         }
     }
 
-    pub(super) fn stamp(&mut self) -> Stamp {
+    pub(super) fn timestamp(&mut self) -> Timestamp {
         self.now += Duration::from_millis(7);
-        NodeClock::default().stamp(1, Now { monotonic: self.now, wall: self.now })
+        NodeClock::default().timestamp(1, Now { monotonic: self.now, wall: self.now })
     }
 
     fn note(&mut self, entry: &[u8], answers: &Answers) {
@@ -152,15 +152,15 @@ impl Run {
         let seq = self.replica(group).log.len() as u64 + 1;
         let client = ClientId { born: 0, nonce: 1 };
         let mut request = Request { client, seq, acked_below: seq, ops };
-        let stamp = self.stamp();
+        let timestamp = self.timestamp();
 
         if request.ops.iter().all(Op::is_read) {
-            let answers = self.replica(group).machine.read_at(&request.ops, &stamp);
+            let answers = self.replica(group).machine.read_at(&request.ops, &timestamp);
             self.note(&codec::encode(&request).unwrap(), &answers);
             self.reached.insert("a read");
             return answers;
         }
-        request.stamp(stamp);
+        request.timestamp(timestamp);
         self.apply(group, &request)
     }
 
@@ -204,7 +204,7 @@ impl Run {
             0 => self.broadcast(group),
             1 => self.scan(group),
             2 => self.send_as_clerk(group),
-            3 => self.settle(group),
+            3 => self.update_lease(group),
             4 => {
                 let answers = self.send(group, vec![increment(TAG)]);
                 let is_refused = matches!(*answers, [NOT_ROUTED, Answer::Integer(_)]);
@@ -217,7 +217,7 @@ impl Run {
     /// Sends a pipeline that begins with `ops`, and the pipelines and transactions of other clients.
     fn send_batch(&mut self, group: GroupId, mut ops: Vec<(u16, Op)>) {
         let mut batch = Batch::default();
-        batch.notes_deliveries = true;
+        batch.takes_leases = true;
         batch.push(ops.len(), false);
         for _ in 0..2 {
             ops.extend([self.any_command(), self.any_command()]);
@@ -229,25 +229,25 @@ impl Run {
         let output = output_of(&self.route(group, &command, Some(batch)));
         for (slot, answer) in slots.into_iter().zip(output.answers()) {
             self.mark_if("an operation at the wrong group", *answer == NOT_ROUTED);
-            if let (true, Answer::Delivered(delivered)) = (slot == tag_slot(), answer) {
-                self.receipts.push(delivered.receipt);
-                self.reached.insert("a delivery");
+            if let (true, Answer::Leased(leased)) = (slot == tag_slot(), answer) {
+                self.receipts.push(leased.receipt);
+                self.reached.insert("a lease");
             }
         }
     }
 
-    /// Settles the oldest delivery, if there is one.
-    fn settle(&mut self, group: GroupId) {
+    /// Settles the oldest lease, if there is one.
+    fn update_lease(&mut self, group: GroupId) {
         let Some(&receipt) = self.receipts.first() else { return };
-        let settlement = self.random.pick(&[Settlement::Confirm, Settlement::HandBack]);
-        let ops = vec![(tag_slot(), Op::Settle { receipt, settlement })];
+        let update = self.random.pick(&[LeaseUpdate::Ack, LeaseUpdate::Nack]);
+        let ops = vec![(tag_slot(), Op::UpdateLease { receipt, update })];
 
         let output = self.call(group, &ShardCommand::Ops { ops, request_id: None });
         if output.answers() != [NOT_ROUTED] {
             self.receipts.remove(0);
         }
         let was_pending = output.answers() == [Answer::Integer(1)];
-        self.mark_if("a settlement at the new group", was_pending && group == SECOND);
+        self.mark_if("an ack or nack at the new group", was_pending && group == SECOND);
     }
 
     fn broadcast(&mut self, group: GroupId) {
@@ -275,7 +275,7 @@ impl Run {
         let request_id = Some(self.numbering.next(self.now.as_micros() as u64));
         let command = ShardCommand::Ops { ops, request_id };
 
-        let first = self.route(group, &command, Some(Batch::trial()));
+        let first = self.route(group, &command, Some(Batch::fast_attempt()));
         let second = self.route(group, &command, None);
         let is_executed = matches!(output_of(&first).answers(), [Answer::Integer(_), _]);
         self.mark_if("a clerk's duplicate", is_executed && first == second);
@@ -291,14 +291,14 @@ impl Run {
 
         let request_id = Some(self.numbering.next(self.now.as_micros() as u64));
         let clerk_command = ShardCommand::Ops { ops: ops.clone(), request_id };
-        let answer = self.route(group, &clerk_command, Some(Batch::trial()));
-        self.mark_if("a postponed trial", answer == Answer::Error(OpError::NeedsTurn));
+        let answer = self.route(group, &clerk_command, Some(Batch::fast_attempt()));
+        self.mark_if("a postponed fast attempt", answer == Answer::Error(OpError::NeedsSlowSlot));
         self.route(group, &clerk_command, None);
 
         let router_command = ShardCommand::Ops { ops, request_id: None };
         let output = output_of(&self.route(group, &router_command, Some(batch.clone())));
         self.mark_if("a postponed command", output.answers()[0].is_postponed());
-        batch.takes_turn = true;
+        batch.takes_slow_slot = true;
         self.route(group, &router_command, Some(batch));
     }
 
@@ -374,9 +374,9 @@ impl Run {
         self.send_batch(FIRST, vec![(tag_slot(), command(&format!("BLPOP {TAG}list 0")))]);
 
         self.finish(Migration::all(&placement, PAGE_BYTES));
-        let deliveries = self.replica(SECOND).machine.keyspace().tree.totals()[DELIVERIES].records;
-        self.mark_if("a delivery at the new group", deliveries > 0);
-        self.settle(SECOND);
+        let leases = self.replica(SECOND).machine.keyspace().tree.totals()[LEASES].records;
+        self.mark_if("a lease at the new group", leases > 0);
+        self.update_lease(SECOND);
         self.call(FIRST, &ShardCommand::Settle(2));
     }
 
@@ -408,7 +408,7 @@ impl Run {
         (0..60).for_each(|_| self.serve_clients());
         self.withdraw_a_move();
 
-        // The deliveries that are still pending return to their keys.
+        // The leases that are still pending return to their keys.
         self.now += Duration::from_secs(11);
         (0..30).for_each(|_| self.serve_clients());
         self.call(FIRST, &ShardCommand::Script("0".repeat(40).as_str().into()));

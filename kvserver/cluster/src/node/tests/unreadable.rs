@@ -80,7 +80,7 @@ fn the_leader_appends_only_a_command_that_it_can_read() {
     };
 
     for bytes in unreadable_commands() {
-        for batch in [None, Some(Batch::trial())] {
+        for batch in [None, Some(Batch::fast_attempt())] {
             assert_eq!(entries_for(with_batch(call_of(bytes.clone()), batch)), (0, true));
         }
     }

@@ -85,7 +85,7 @@ impl TestStore {
         self.keyspace.clock.micros += 1000 * millis;
         self.keyspace.sweep(512);
         self.keyspace.sweep_fields(self.index);
-        self.keyspace.return_deliveries(self.index, 512);
+        self.keyspace.return_expired_leases(self.index, 512);
     }
 
     /// Moves all records into a snapshot, as a restart does.

@@ -6,7 +6,7 @@
 use super::value::{End, LIST, List};
 use crate::commands::elements::{MultiPop, parse_count, parse_timeout};
 use crate::commands::prelude::*;
-use crate::deliveries::record::Origin;
+use crate::leases::record::Origin;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -240,7 +240,7 @@ fn pop_first<'a>(
         // If the popped elements will be leased (kept for redelivery), check first that the store has capacity for the
         // lease. The iterator is lazy, so the elements are read only if that check needs their lengths.
         let wanted = std::iter::once_with(|| list.range(list.ranks_at(end, count))).flatten();
-        data.check_delivery_capacity(wanted.map(|element| Ok(element?.len())))?;
+        data.check_lease_capacity(wanted.map(|element| Ok(element?.len())))?;
         let mut reset_marks = std::mem::take(&mut list.body.reset_marks);
         let elements = list.pop(end, count)?;
         if count > 0 {

@@ -7,7 +7,7 @@ use super::replies::Layout;
 use super::value::{End, SORTED_SET, SortedSet};
 use crate::commands::elements::{MultiPop, parse_count, parse_timeout};
 use crate::commands::prelude::*;
-use crate::deliveries::record::Origin;
+use crate::leases::record::Origin;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -184,12 +184,12 @@ fn pop_first<'a>(
         // If the popped members will be leased (kept for redelivery), check first that the store has capacity for the
         // lease. The iterator is lazy, so the members are read only if that check needs their lengths.
         let wanted = std::iter::once_with(|| set.range(ranks.clone(), end)).flatten();
-        data.check_delivery_capacity(wanted.map(|it| Ok(size_of::<f64>() + it?.member.len())))?;
+        data.check_lease_capacity(wanted.map(|it| Ok(size_of::<f64>() + it?.member.len())))?;
         let items = layout.items(data, set.range(ranks.clone(), end))?;
 
         if count > 0 {
             let event = if end == End::Min { "zpopmin" } else { "zpopmax" };
-            let (taken, mut reset_marks) = if data.wants_delivery() {
+            let (taken, mut reset_marks) = if data.wants_lease() {
                 (set.copy_keys(ranks.clone())?, std::mem::take(&mut set.body.reset_marks))
             } else {
                 (Vec::new(), set.take_marks_outside(ranks.clone())?)

@@ -170,7 +170,7 @@ impl WaitingCall {
     /// but the store had no capacity to lease them (to keep them for redelivery).
     #[doc(hidden)]
     pub fn error_at_time_out(&self) -> Option<OpError> {
-        self.lacks_room.then_some(OpError::TooManyDeliveries)
+        self.lacks_room.then_some(OpError::TooManyLeases)
     }
 
     /// Allows a new `XREADGROUP` call to send one write that only resets its consumer's idle time. The call sends that

@@ -3,7 +3,7 @@
 use oarlock_sync::large_work;
 
 use crate::ClientFlags;
-use crate::operation::OpError::{Deferred, NeedsTurn};
+use crate::operation::OpError::{Deferred, NeedsSlowSlot};
 use crate::{Answer, Batch, Database, Keyspace, Level, Op, OpError, Protocol, Watched, execute};
 
 /// A keyspace, and the index of its last entry.
@@ -45,9 +45,9 @@ impl Store {
         Self(keyspace, 0)
     }
 
-    fn batch(&mut self, takes_turn: bool, parts: &[Part]) -> Vec<Answer> {
+    fn batch(&mut self, takes_slow_slot: bool, parts: &[Part]) -> Vec<Answer> {
         let mut batch = Batch::default();
-        batch.takes_turn = takes_turn;
+        batch.takes_slow_slot = takes_slow_slot;
         let mut ops = Vec::new();
         for (part, is_transaction) in parts {
             batch.push(part.len(), *is_transaction);
@@ -83,7 +83,7 @@ fn a_full_batch_defers_large_commands_and_serves_small_ones_of_other_clients() {
 fn a_large_transaction_needs_the_slow_command_slot_and_a_too_large_one_is_rolled_back() {
     let mut store = Store::new();
     let answers = store.batch(false, &[(large_writes(10), true)]);
-    assert_eq!(answers[..2], errors([NeedsTurn, Deferred]));
+    assert_eq!(answers[..2], errors([NeedsSlowSlot, Deferred]));
     assert_eq!(store.call(&["dbsize"]), reply(":0\r\n"));
 
     let answers = store.batch(true, &[(large_writes(40), true)]);
@@ -126,7 +126,7 @@ fn a_postponed_transaction_leaves_its_watch_intact() {
     let mut ops = vec![Op::IfUnchanged { watched, ops: 11 }, command(&["incr", "w"])];
     ops.extend(large_writes(10));
     let parts = [(ops, true)];
-    assert_eq!(store.batch(false, &parts)[0], Answer::Error(NeedsTurn));
+    assert_eq!(store.batch(false, &parts)[0], Answer::Error(NeedsSlowSlot));
     assert_eq!(store.batch(true, &parts)[..2], [Answer::Ok, reply(":1\r\n")]);
     assert_eq!(store.batch(true, &parts)[..2], [Answer::Nil, Answer::Nil]);
 }
@@ -183,9 +183,9 @@ mod scripts {
     fn a_long_script_needs_the_slow_command_slot_and_delays_only_its_own_pipeline() {
         let mut store = Store::new();
         let parts = [pipeline(&[SHORT, LONG, &["incr", "behind"]]), pipeline(&[SHORT])];
-        let [needs_turn, deferred] = errors([NeedsTurn, Deferred]);
+        let [needs_slow_slot, deferred] = errors([NeedsSlowSlot, Deferred]);
         let one = reply(":1\r\n");
-        assert_eq!(store.batch(false, &parts), [one.clone(), needs_turn, deferred, one]);
+        assert_eq!(store.batch(false, &parts), [one.clone(), needs_slow_slot, deferred, one]);
         assert_eq!(store.call(&["dbsize"]), reply(":0\r\n"));
 
         assert_eq!(store.call(LONG), reply(":7\r\n"));
@@ -195,7 +195,8 @@ mod scripts {
     #[test]
     fn a_batch_tries_only_a_few_long_scripts() {
         let answers = Store::new().batch(false, &vec![pipeline(&[LONG]); 100]);
-        let tried = answers.iter().filter(|answer| **answer == Answer::Error(NeedsTurn)).count();
+        let tried =
+            answers.iter().filter(|answer| **answer == Answer::Error(NeedsSlowSlot)).count();
         assert!((1..=12).contains(&tried), "{tried} scripts were tried");
         assert!(answers[tried..].iter().all(|answer| *answer == Answer::Error(Deferred)));
     }

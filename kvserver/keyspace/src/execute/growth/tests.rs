@@ -55,7 +55,7 @@ fn send(store: &mut TestStore, flags: ClientFlags, transaction: &str) -> Vec<Ans
     };
     let ops: Vec<Op> = transaction.split(';').map(op_of).collect();
     let mut batch = Batch::default();
-    batch.takes_turn = true;
+    batch.takes_slow_slot = true;
     batch.push_client(ops.len(), std::slice::from_ref(&(0..ops.len())), flags);
     execute_in_batch(store.data(), &ops, Some(&batch)).to_vec()
 }

@@ -55,7 +55,7 @@ fn run(keyspace: &mut Keyspace, lines: &[&str]) -> (CommandResult, Cost) {
         protocol,
         full: None,
         is_from_front_end: false,
-        notes_deliveries: false,
+        takes_leases: false,
         user: None,
     };
 

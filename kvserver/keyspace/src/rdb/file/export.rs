@@ -161,7 +161,7 @@ pub struct Exported {
     pub keys: u64,
     /// Whether some elements had been popped, but their clients had not yet acknowledged them. The file does not
     /// contain those elements.
-    pub lacks_deliveries: bool,
+    pub lacks_leases: bool,
     /// The servers that cannot use the file.
     pub incompatible_servers: IncompatibleServers,
     has_libraries: bool,
@@ -226,6 +226,6 @@ pub fn export(
         exported.keys += 1;
         on_key(exported.keys);
     }
-    exported.lacks_deliveries |= keyspace.pending_deliveries().records > 0;
+    exported.lacks_leases |= keyspace.pending_leases().records > 0;
     Ok(())
 }

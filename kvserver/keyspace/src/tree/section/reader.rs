@@ -14,7 +14,7 @@ use super::layout::{Block, Layout, TRAILER_NUMBERS};
 use super::record::{INTACT, RawRecord, claimed_len, encode_up_to_value};
 use super::writer::BLOCK_BYTES;
 use crate::bytes::warm;
-use crate::key::{CHUNKS, DELIVERIES, KeyRef, Record, SCRIPTS, has_space, space_last, space_of};
+use crate::key::{CHUNKS, KeyRef, LEASES, Record, SCRIPTS, has_space, space_last, space_of};
 use crate::operation::KEY_BYTES_MAX;
 use crate::size_limits::SizeLimits;
 use crate::tree::ahead::Ahead;
@@ -352,7 +352,7 @@ impl Section {
 
             let value = encode_up_to_value(record, &mut prefix);
             let space = space_of(key.position);
-            let has_elements = space >= CHUNKS || space == DELIVERIES;
+            let has_elements = space >= CHUNKS || space == LEASES;
             let is_too_long = value.len() > SizeLimits::CEILING.value_bytes && !has_elements;
             if key.bytes.len() > KEY_BYTES_MAX || is_too_long {
                 return Err("a key or a value is too long".to_owned());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use oarlock_keyspace::{ANSWER_BYTES_MAX, Answer};
+use oarlock_keyspace::Answer;
 use parking_lot::Mutex;
 
 use super::closed_loop::{ClosedLoopDetector, PROMPT};
@@ -381,7 +381,7 @@ fn each_group_has_requests_of_its_own_and_waits_for_no_other() {
     fixture.submit();
     assert_eq!(fixture.store.requests(), [2, 3]);
 
-    fixture.push(6, StoreRequest { sharing: Sharing::Turn, ..for_group(3) });
+    fixture.push(6, StoreRequest { sharing: Sharing::SlowSlot, ..for_group(3) });
     fixture.push(7, for_group(3));
     fixture.submit();
     assert_eq!(fixture.store.requests(), [1, 1], "beside other groups, and beside a turn");
@@ -461,7 +461,7 @@ fn call_of_unknown_script() -> StoreRequest {
 fn the_call_of_an_unknown_script_passes_a_slow_command_in_another_group() {
     let mut fixture = Fixture { forecast: UNEXPECTED, ..Fixture::new() };
     fixture.batches.set_result_budget(0);
-    fixture.push(1, StoreRequest { sharing: Sharing::Turn, ..call_of_unknown_script() });
+    fixture.push(1, StoreRequest { sharing: Sharing::SlowSlot, ..call_of_unknown_script() });
     fixture.submit();
     fixture.push(2, call_of_unknown_script());
     assert_eq!(fixture.batches.deadline(), Some(fixture.now + SLOW_REQUEST_MIN));

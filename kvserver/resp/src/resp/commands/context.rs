@@ -27,7 +27,7 @@ use crate::resp::server_state::monitor::Monitor;
 use crate::resp::server_state::question::{Findings, Question};
 use crate::resp::server_state::saving::Piece;
 use crate::resp::server_state::subscriptions::{Subscriber, Topic};
-use crate::resp::server_state::tracker::Tracker;
+use crate::resp::server_state::tracking::Tracking;
 use crate::resp::server_state::users::{Login, PasswordCheck};
 
 /// The row of a command in the front end's table.
@@ -178,7 +178,7 @@ pub(crate) struct ClientState {
     pub(crate) watching: Watching,
     /// Present while the client subscribes to anything.
     pub(in crate::resp) subscriber: Option<Box<Subscriber>>,
-    pub(in crate::resp) tracker: Option<Box<Tracker>>,
+    pub(in crate::resp) tracking: Option<Box<Tracking>>,
     pub(in crate::resp) monitor: Option<Box<Monitor>>,
     pub(crate) socket: SocketStatus,
     /// The reply to the last command, if another thread makes it.
@@ -244,7 +244,7 @@ impl ClientState {
             transaction: None,
             watching: Watching::default(),
             subscriber: None,
-            tracker: None,
+            tracking: None,
             monitor: None,
             socket: SocketStatus::default(),
             background_reply: None,
@@ -319,7 +319,7 @@ impl ClientState {
         }
 
         let is_marked = |answer: &Answer| matches!(answer, Answer::Taken(_));
-        if !answers.iter().any(|it| is_marked(it) || matches!(it, Answer::Delivered(_))) {
+        if !answers.iter().any(|it| is_marked(it) || matches!(it, Answer::Leased(_))) {
             return answers.into();
         }
 
@@ -346,7 +346,7 @@ impl ClientState {
     /// Whether other threads can produce output for this client, such as invalidations or `MONITOR`
     /// lines. The store's results and pub/sub messages do not count.
     pub(crate) fn takes_pushes(&self) -> bool {
-        self.tracker.is_some()
+        self.tracking.is_some()
             || self.monitor.is_some()
             || self.background_reply.is_some()
             || self.client.redirected.has_any()
@@ -360,7 +360,7 @@ impl ClientState {
     pub(in crate::resp) fn caller(&self) -> Option<Caller> {
         let mut caller =
             self.login.as_ref().map_or_else(|| Some(Caller::without_login()), Login::caller)?;
-        caller.tracker = self.tracker.as_ref().map(|tracker| tracker.cache.id);
+        caller.tracking_id = self.tracking.as_ref().map(|tracking| tracking.cache.id);
         Some(caller)
     }
 
@@ -385,8 +385,8 @@ impl ClientState {
         if let Some(login) = self.login.as_ref().filter(|_| command.group == Group::Scripting) {
             login.user.restrict(&mut planned.op);
         }
-        if let Some(tracker) = &self.tracker {
-            tracker.amend(command, &mut planned.op);
+        if let Some(tracking) = &self.tracking {
+            tracking.amend(command, &mut planned.op);
         }
         Ok(planned)
     }
@@ -395,7 +395,7 @@ impl ClientState {
     pub(crate) fn kept_bytes(&self) -> usize {
         self.transaction.as_ref().map_or(0, Transaction::kept_bytes)
             + self.watching.bytes
-            + self.tracker.as_ref().map_or(0, |tracker| tracker.kept_bytes())
+            + self.tracking.as_ref().map_or(0, |tracking| tracking.kept_bytes())
             + self.subscriber.as_ref().map_or(0, |subscriber| subscriber.bytes)
     }
 

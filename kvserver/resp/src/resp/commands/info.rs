@@ -224,7 +224,7 @@ fn stats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
         "tracking_total_keys": caches.keys,
         "tracking_total_items": caches.items,
         "tracking_total_prefixes": caches.prefixes,
-        "pending_deliveries": key_counts.pending_deliveries,
+        "pending_deliveries": key_counts.pending_leases,
         "returned_elements": key_counts.returned_elements,
         "acl_access_denied_auth": context.front.denials.count("auth"),
         "acl_access_denied_cmd": context.front.denials.count("command"),

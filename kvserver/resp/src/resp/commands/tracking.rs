@@ -7,7 +7,7 @@ use oarlock_keyspace::{Bytes, Level};
 use super::prelude::*;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::ids_of;
-use crate::resp::server_state::tracker::{Mode, Tracking};
+use crate::resp::server_state::tracking::{Mode, TrackingStatus};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -162,38 +162,39 @@ fn tracking(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         // connections.
         Some(b"ON") if context.state.client.is_at_sentinel() => {}
         Some(b"ON") => turn_on(context, options)?,
-        Some(b"OFF") => context.state.tracker = None,
+        Some(b"OFF") => context.state.tracking = None,
         _ => return Err(CommandError::Syntax),
     }
-    let tracking = context.state.tracker.as_ref().map(|tracker| tracker.tracking);
+    let tracking = context.state.tracking.as_ref().map(|tracking| tracking.status);
     context.state.client.update(|details| details.tracking = tracking);
     Ok(Reply::ok())
 }
 
 fn turn_on(Context { front, state, .. }: &mut Context<'_>, options: Options) -> CommandResult<()> {
-    let earlier = state.tracker.as_deref();
-    let mode = options.mode_after(earlier.map(|it| it.tracking.mode))?;
+    let earlier = state.tracking.as_deref();
+    let mode = options.mode_after(earlier.map(|it| it.status.mode))?;
     options.check_prefixes(earlier.map_or(&BTreeSet::new(), |it| it.cache.prefixes()))?;
 
     let Options { mut prefixes, redirect, skips_own_writes, .. } = options;
     if mode == Mode::Broadcast && prefixes.is_empty() {
         prefixes.push(Bytes::default());
     }
-    let tracker = match &mut state.tracker {
-        Some(tracker) => tracker,
-        none => none.insert(Box::new(front.new_tracker(&state.client)?)),
+    let tracking = match &mut state.tracking {
+        Some(tracking) => tracking,
+        none => none.insert(Box::new(front.new_tracking_id(&state.client)?)),
     };
-    tracker.tracking = Tracking { mode, skips_own_writes, redirect, is_redirect_broken: false };
-    tracker.cache.set_skips_own_writes(skips_own_writes);
+    tracking.status =
+        TrackingStatus { mode, skips_own_writes, redirect, is_redirect_broken: false };
+    tracking.cache.set_skips_own_writes(skips_own_writes);
     for prefix in prefixes {
-        tracker.cache.add_prefix(prefix);
+        tracking.cache.add_prefix(prefix);
     }
     Ok(())
 }
 
 /// `CLIENT CACHING YES | NO`
 fn caching(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    let Some(tracker) = &mut context.state.tracker else {
+    let Some(tracking) = &mut context.state.tracking else {
         return Err(CommandError::new(
             "CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT \
              mode enabled",
@@ -204,9 +205,9 @@ fn caching(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
             "CLIENT CACHING {word} is only valid when tracking is enabled in {mode} mode."
         )))
     };
-    match (args.take_keyword().as_deref(), tracker.tracking.mode) {
+    match (args.take_keyword().as_deref(), tracking.status.mode) {
         (Some(b"YES"), Mode::OptIn) | (Some(b"NO"), Mode::OptOut) => {
-            tracker.has_opted = true;
+            tracking.has_opted = true;
             Ok(Reply::ok())
         }
         (Some(b"YES"), _) => only_in("YES", "OPTIN"),
@@ -222,13 +223,13 @@ fn getredir(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 
 /// `CLIENT TRACKINGINFO`
 fn trackinginfo(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
-    let tracker = context.state.tracker.as_deref();
-    let Tracking { mode, skips_own_writes, is_redirect_broken, .. } =
-        tracker.map_or_default(|it| it.tracking);
-    let has_opted = tracker.is_some_and(|it| it.has_opted);
+    let tracking = context.state.tracking.as_deref();
+    let TrackingStatus { mode, skips_own_writes, is_redirect_broken, .. } =
+        tracking.map_or_default(|it| it.status);
+    let has_opted = tracking.is_some_and(|it| it.has_opted);
     let flags = [
-        ("on", tracker.is_some()),
-        ("off", tracker.is_none()),
+        ("on", tracking.is_some()),
+        ("off", tracking.is_none()),
         ("bcast", mode == Mode::Broadcast),
         ("optin", mode == Mode::OptIn),
         ("caching-yes", mode == Mode::OptIn && has_opted),
@@ -243,7 +244,7 @@ fn trackinginfo(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
         .map(|(name, _)| Reply::bulk(name))
         .collect();
     let prefixes =
-        tracker.iter().flat_map(|it| it.cache.prefixes()).cloned().map(Reply::bulk).collect();
+        tracking.iter().flat_map(|it| it.cache.prefixes()).cloned().map(Reply::bulk).collect();
 
     Ok(Reply::map([
         ("flags", Reply::Set(flags)),

@@ -399,13 +399,13 @@ fn write_replies(
             Queued::Local(id, arguments) => {
                 let command = &context.commands.rows()[usize::from(id)];
                 let (result, _) = context.run(command, &arguments);
-                if let Some(tracker) = &mut context.state.tracker {
-                    tracker.has_opted = false;
+                if let Some(tracking) = &mut context.state.tracking {
+                    tracking.has_opted = false;
                     // This `CLIENT TRACKING` takes effect only now, but the store has already
                     // executed the reads that follow it in the transaction, possibly without
                     // tracking their keys. So invalidate the client's whole cache.
                     if command.name == "client|tracking" && answers.len() > 0 {
-                        tracker.cache.invalidations.push(Invalidation::All);
+                        tracking.cache.invalidations.push(Invalidation::All);
                     }
                 }
                 let len_before = writer.out.len();

@@ -1,4 +1,4 @@
-//! Tracks the leases (*deliveries*) on the elements that one connection has popped. The node
+//! Tracks the leases on the elements that one connection has popped. The node
 //! *confirms* a lease once the reply with the element has reached the client. If a lease is not
 //! confirmed, the element returns to its key.
 //!
@@ -40,7 +40,7 @@ const HELD_MAX: usize = 256;
 
 /// The interval at which a lease is extended while the node waits for the client's next command. It
 /// is short enough that two extensions in a row may fail without the lease expiring.
-const PROLONG_AFTER: Duration = Duration::from_millis(2500);
+const EXTEND_AFTER: Duration = Duration::from_millis(2500);
 
 /// Marks an offset that is not known yet, for example because the reply waits behind a postponed
 /// command.
@@ -48,7 +48,7 @@ const UNPLACED: u64 = u64::MAX;
 
 /// A lease, with the offset at or before which its reply ends in the connection's output.
 #[derive(Debug)]
-struct Delivery {
+struct Lease {
     receipt: Receipt,
     /// The offset in the plaintext of the replies.
     end: u64,
@@ -74,9 +74,9 @@ struct AwaitedCommand {
 pub(in crate::resp) struct Unconfirmed {
     /// The leases, ordered by the offset of their replies. Those that are held form a suffix of the
     /// queue, and so do those that await a command. The binary searches below rely on this.
-    deliveries: VecDeque<Delivery>,
+    leases: VecDeque<Lease>,
     /// When the leases that await a command are next extended.
-    prolong_at: Option<Instant>,
+    extend_at: Option<Instant>,
     /// Whether the other end has reset the connection without closing it first.
     is_reset: bool,
     /// Whether TLS is in use, so that offsets on the wire differ from offsets in the replies.
@@ -92,14 +92,14 @@ pub(in crate::resp) struct Unconfirmed {
 
 impl Unconfirmed {
     pub(in crate::resp) fn is_empty(&self) -> bool {
-        self.deliveries.is_empty()
+        self.leases.is_empty()
     }
 
-    /// Adds the deliveries among `answers`, and holds them.
+    /// Adds the leases among `answers`, and holds them.
     pub(in crate::resp) fn add(&mut self, answers: &[Answer], now: Instant) {
         for answer in answers {
-            let Answer::Delivered(delivered) = answer else { continue };
-            let awaited = match delivered.receipt.terms().unwrap_or_default().confirmation {
+            let Answer::Leased(leased) = answer else { continue };
+            let awaited = match leased.receipt.terms().unwrap_or_default().confirmation {
                 Confirmation::NextCommand { timeout } => {
                     Some(AwaitedCommand { deadline: timeout.map(|it| now + it) })
                 }
@@ -111,10 +111,10 @@ impl Unconfirmed {
                 }
             };
             if !self.awaits_command() {
-                self.prolong_at = awaited.as_ref().map(|_| now + PROLONG_AFTER);
+                self.extend_at = awaited.as_ref().map(|_| now + EXTEND_AFTER);
             }
-            self.deliveries.push_back(Delivery {
-                receipt: delivered.receipt,
+            self.leases.push_back(Lease {
+                receipt: leased.receipt,
                 end: UNPLACED,
                 wire_end: UNPLACED,
                 earlier_input: UNPLACED,
@@ -125,34 +125,33 @@ impl Unconfirmed {
         }
     }
 
-    /// Whether any delivery awaits a command.
+    /// Whether any lease awaits a command.
     fn awaits_command(&self) -> bool {
-        self.deliveries.back().is_some_and(|it| it.awaited.is_some())
+        self.leases.back().is_some_and(|it| it.awaited.is_some())
     }
 
     /// Whether there are leases, all their replies have arrived, and all of them await a command.
     pub(in crate::resp) fn awaits_only_command(&self) -> bool {
-        let have_arrived =
-            self.deliveries.back().is_some_and(|it| it.wire_end <= self.acknowledged);
+        let have_arrived = self.leases.back().is_some_and(|it| it.wire_end <= self.acknowledged);
         have_arrived && self.first_awaiting() == 0
     }
 
-    /// The position of the first delivery that awaits a command.
+    /// The position of the first lease that awaits a command.
     fn first_awaiting(&self) -> usize {
-        self.deliveries.partition_point(|it| it.awaited.is_none())
+        self.leases.partition_point(|it| it.awaited.is_none())
     }
 
     /// Records that the replies of all leases so far end at or before `offset`. `arrived_input`
     /// returns how many bytes of input have arrived by now, whether read or not.
     pub(in crate::resp) fn place(&mut self, offset: u64, arrived_input: impl FnOnce() -> u64) {
-        if self.deliveries.back().is_none_or(|it| it.end != UNPLACED) {
+        if self.leases.back().is_none_or(|it| it.end != UNPLACED) {
             return;
         }
         let earlier_input = arrived_input();
-        for delivery in self.deliveries.iter_mut().rev().take_while(|it| it.end == UNPLACED) {
-            delivery.end = offset;
-            delivery.wire_end = if self.is_encrypted { UNPLACED } else { offset };
-            delivery.earlier_input = earlier_input;
+        for lease in self.leases.iter_mut().rev().take_while(|it| it.end == UNPLACED) {
+            lease.end = offset;
+            lease.wire_end = if self.is_encrypted { UNPLACED } else { offset };
+            lease.earlier_input = earlier_input;
         }
     }
 
@@ -160,9 +159,9 @@ impl Unconfirmed {
     /// the socket has accepted.
     pub(in crate::resp) fn locate(&mut self, written: u64, wire_bytes: u64) {
         if self.is_encrypted {
-            let located = self.deliveries.partition_point(|it| it.wire_end != UNPLACED);
-            let in_socket = self.deliveries.range_mut(located..).take_while(|it| it.end <= written);
-            in_socket.for_each(|delivery| delivery.wire_end = wire_bytes);
+            let located = self.leases.partition_point(|it| it.wire_end != UNPLACED);
+            let in_socket = self.leases.range_mut(located..).take_while(|it| it.end <= written);
+            in_socket.for_each(|lease| lease.wire_end = wire_bytes);
         }
     }
 
@@ -172,27 +171,27 @@ impl Unconfirmed {
     /// the node was paused, that check may find a TCP reset, and the node cannot tell whether the
     /// reset arrived before the hold ran out.
     pub(in crate::resp) fn is_held(&self) -> bool {
-        self.first_held() < self.deliveries.len()
+        self.first_held() < self.leases.len()
     }
 
-    /// The position of the first delivery that is held.
+    /// The position of the first lease that is held.
     fn first_held(&self) -> usize {
-        self.deliveries.partition_point(|it| it.held_until.is_none())
+        self.leases.partition_point(|it| it.held_until.is_none())
     }
 
     /// Whether a hold has expired, so that the next check of the socket ends it.
     pub(in crate::resp) fn has_hold_run_out(&self, now: Instant) -> bool {
-        self.deliveries.get(self.first_held()).is_some_and(|it| it.held_until <= Some(now))
+        self.leases.get(self.first_held()).is_some_and(|it| it.held_until <= Some(now))
     }
 
     pub(in crate::resp) fn end_holds(&mut self) {
         self.end_holds_while(|_| true);
     }
 
-    fn end_holds_while(&mut self, is_over: impl Fn(&Delivery) -> bool) {
+    fn end_holds_while(&mut self, is_over: impl Fn(&Lease) -> bool) {
         let first = self.first_held();
-        for delivery in self.deliveries.range_mut(first..).take_while(|it| is_over(it)) {
-            delivery.held_until = None;
+        for lease in self.leases.range_mut(first..).take_while(|it| is_over(it)) {
+            lease.held_until = None;
         }
     }
 
@@ -207,14 +206,13 @@ impl Unconfirmed {
     /// arrived.
     pub(in crate::resp) fn on_input(&mut self, received: u64, acknowledged: u64) {
         self.on_acknowledged(acknowledged);
-        let holds_many = self.deliveries.len() - self.first_held() > HELD_MAX;
+        let holds_many = self.leases.len() - self.first_held() > HELD_MAX;
         self.end_holds_while(|it| holds_many || it.earlier_input < received);
 
         let first = self.first_awaiting();
-        let is_followed =
-            |it: &Delivery| it.wire_end <= acknowledged && it.earlier_input < received;
-        for delivery in self.deliveries.range_mut(first..).take_while(|it| is_followed(it)) {
-            delivery.awaited = None;
+        let is_followed = |it: &Lease| it.wire_end <= acknowledged && it.earlier_input < received;
+        for lease in self.leases.range_mut(first..).take_while(|it| is_followed(it)) {
+            lease.awaited = None;
         }
     }
 
@@ -238,40 +236,40 @@ impl Unconfirmed {
     /// after a TCP reset. Such a reply is written through `LastByteApart`, so that TCP acknowledges
     /// it promptly. `wire_bytes` is the number of bytes that the socket has accepted so far.
     pub(in crate::resp) fn needs_prompt_acknowledgement(&self, wire_bytes: u64) -> bool {
-        let mut unwritten = self.deliveries.iter().rev().take_while(|it| it.wire_end > wire_bytes);
+        let mut unwritten = self.leases.iter().rev().take_while(|it| it.wire_end > wire_bytes);
         unwritten.any(|it| it.receipt.terms().is_some_and(|terms| terms.follows_reset))
     }
 
     /// Returns the leases that must be extended now.
-    pub(in crate::resp) fn due_for_prolongation(
+    pub(in crate::resp) fn due_for_extension(
         &mut self,
         now: Instant,
     ) -> impl Iterator<Item = Receipt> {
-        let is_due = self.prolong_at.is_some_and(|at| at <= now);
+        let is_due = self.extend_at.is_some_and(|at| at <= now);
         if is_due {
-            self.prolong_at = Some(now + PROLONG_AFTER);
+            self.extend_at = Some(now + EXTEND_AFTER);
         }
-        let first = if is_due { self.first_awaiting() } else { self.deliveries.len() };
-        self.deliveries.range(first..).map(|it| it.receipt)
+        let first = if is_due { self.first_awaiting() } else { self.leases.len() };
+        self.leases.range(first..).map(|it| it.receipt)
     }
 
-    /// Removes the deliveries that have awaited a command for too long.
+    /// Removes the leases that have awaited a command for too long.
     pub(in crate::resp) fn take_overdue(&mut self, now: Instant) -> impl Iterator<Item = Receipt> {
-        let is_overdue = |delivery: &&Delivery| {
-            delivery.awaited.as_ref().and_then(|it| it.deadline).is_some_and(|at| at <= now)
+        let is_overdue = |lease: &&Lease| {
+            lease.awaited.as_ref().and_then(|it| it.deadline).is_some_and(|at| at <= now)
         };
         let first = self.first_awaiting();
-        let overdue = self.deliveries.range(first..).take_while(is_overdue).count();
-        self.deliveries.drain(first..first + overdue).map(|it| it.receipt)
+        let overdue = self.leases.range(first..).take_while(is_overdue).count();
+        self.leases.drain(first..first + overdue).map(|it| it.receipt)
     }
 
-    /// Removes the deliveries that await a command.
+    /// Removes the leases that await a command.
     pub(in crate::resp) fn take_awaiting(&mut self) -> impl Iterator<Item = Receipt> {
         let first = self.first_awaiting();
-        self.deliveries.drain(first..).map(|it| it.receipt)
+        self.leases.drain(first..).map(|it| it.receipt)
     }
 
-    /// Removes the deliveries whose replies lie within the first `acknowledged` bytes, unless they are
+    /// Removes the leases whose replies lie within the first `acknowledged` bytes, unless they are
     /// held or await a command.
     pub(in crate::resp) fn take_arrived(
         &mut self,
@@ -279,25 +277,25 @@ impl Unconfirmed {
         now: Instant,
     ) -> impl Iterator<Item = Receipt> {
         self.on_acknowledged(acknowledged);
-        let arrived = self.deliveries.partition_point(|it| it.wire_end <= self.acknowledged);
-        let is_under_way = self.deliveries.get(arrived).is_some_and(|it| it.end != UNPLACED);
+        let arrived = self.leases.partition_point(|it| it.wire_end <= self.acknowledged);
+        let is_under_way = self.leases.get(arrived).is_some_and(|it| it.end != UNPLACED);
         self.stalled_since = is_under_way.then(|| self.stalled_since.unwrap_or(now));
 
         // For a reply that has not reached the client yet, restart the time for which its lease is
         // held. The client then gets the full `HOLD_MAX` after the arrival.
         let first_late = arrived.max(self.first_held());
-        for delivery in self.deliveries.range_mut(first_late..) {
-            delivery.held_until = Some(now + HOLD_MAX);
+        for lease in self.leases.range_mut(first_late..) {
+            lease.held_until = Some(now + HOLD_MAX);
         }
         self.end_holds_while(|it| it.held_until <= Some(now));
         let confirmed = arrived.min(self.first_held()).min(self.first_awaiting());
-        self.deliveries.drain(..confirmed).map(|it| it.receipt)
+        self.leases.drain(..confirmed).map(|it| it.receipt)
     }
 
-    /// Removes the deliveries whose replies do not lie within the first `len` bytes of replies.
+    /// Removes the leases whose replies do not lie within the first `len` bytes of replies.
     pub(in crate::resp) fn take_beyond(&mut self, len: u64) -> impl Iterator<Item = Receipt> {
-        let kept = self.deliveries.partition_point(|it| it.end <= len);
-        self.deliveries.drain(kept..).map(|it| it.receipt)
+        let kept = self.leases.partition_point(|it| it.end <= len);
+        self.leases.drain(kept..).map(|it| it.receipt)
     }
 
     /// Whether a reply has been under way for [`STALL_MAX`], in which no byte was acknowledged.
@@ -330,10 +328,10 @@ impl Write for LastByteApart<'_> {
     }
 }
 
-/// The receipts of the deliveries among `answers`.
+/// The receipts of the leases among `answers`.
 pub(in crate::resp) fn receipts_in(answers: &[Answer]) -> impl Iterator<Item = Receipt> {
     answers.iter().filter_map(|answer| match answer {
-        Answer::Delivered(delivered) => Some(delivered.receipt),
+        Answer::Leased(leased) => Some(leased.receipt),
         _ => None,
     })
 }
@@ -373,7 +371,7 @@ mod tests {
             Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }
         });
         let mut batch = Batch::default();
-        batch.notes_deliveries = true;
+        batch.takes_leases = true;
         batch.push(2, false);
         let answers =
             execute_in_batch(Database::writing(&mut keyspace, 1, None), &ops, Some(&batch));

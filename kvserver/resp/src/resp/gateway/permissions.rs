@@ -82,12 +82,12 @@ impl GatewayUser {
     /// `sent` is the caller metadata from the gateway. It is not trusted, so only its client tracking ids are used.
     pub fn check(&self, ops: &mut [&mut Op], sent: Option<&Callers>) -> Checked {
         let mut checked = Checked::default();
-        let mut trackers = sent.into_iter().flat_map(Callers::trackers);
+        let mut tracking_ids = sent.into_iter().flat_map(Callers::tracking_ids);
         let mut work = COUNTING_WORK_MAX;
         let admitted = self.login.caller_of_gateway(true);
-        // An ack or nack of a popped element (`Op::Settle`) is authorised in the state machine, because only that knows
+        // An ack or nack of a popped element (`Op::UpdateLease`) is authorised in the state machine, because only that knows
         // which key the element came from.
-        let checks_settlements = !self.is_unrestricted();
+        let checks_lease_updates = !self.is_unrestricted();
         let write_refusal = self.front.write_refusal();
 
         for (position, op) in ops.iter_mut().enumerate() {
@@ -95,14 +95,14 @@ impl GatewayUser {
                 **op = failing_op(error);
                 checked.has_refused_writes = true;
                 checked.callers.push(1, None);
-                trackers.next();
+                tracking_ids.next();
                 continue;
             }
 
             let verdict = self.authorize(op);
             let mut caller = match &verdict {
-                Ok(()) if checks_settlements && matches!(op, Op::Settle { .. }) => {
-                    self.login.user.as_caller(0, LoginCheck::Settlement)
+                Ok(()) if checks_lease_updates && matches!(op, Op::UpdateLease { .. }) => {
+                    self.login.user.as_caller(0, LoginCheck::LeaseUpdate)
                 }
                 Ok(()) => admitted.clone(),
                 Err(denial) => {
@@ -111,9 +111,9 @@ impl GatewayUser {
                 }
             };
             caller.take_if(|_| NodeMistake::TrustsGateways.is_made());
-            let tracker = trackers.next().flatten();
+            let tracking_id = tracking_ids.next().flatten();
             if let Some(caller) = &mut caller {
-                caller.tracker = tracker;
+                caller.tracking_id = tracking_id;
             }
             checked.callers.push(1, caller);
             if verdict.is_err() {
@@ -129,9 +129,9 @@ impl GatewayUser {
                 .extend(ShownCommand::from_admin_op(op).map(|it| format!("has sent `{it}`")));
         }
 
-        // `CLIENT PAUSE` does not block the settlement of leases: a worker must be able to acknowledge a job that it
+        // `CLIENT PAUSE` does not block lease updates: a worker must be able to acknowledge a job that it
         // has received.
-        let mut commands = ops.iter().filter(|op| !matches!(op, Op::Settle { .. })).peekable();
+        let mut commands = ops.iter().filter(|op| !matches!(op, Op::UpdateLease { .. })).peekable();
         if commands.peek().is_some() {
             let writes = commands.any(|op| !op.is_read());
             let writes_data = || ops.iter().any(|op| is_write_op(op));

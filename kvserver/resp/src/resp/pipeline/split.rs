@@ -1,7 +1,7 @@
 //! Splits a multi-key read, delete or `MSET` into one *part* for each hash slot, and merges the parts' replies.
 //!
 //! A transaction of cache commands can be split too. Its parts are those of its commands, and the parts of each slot
-//! form a transaction of their own. Otherwise an `EXPIRE` could prolong an old value whose replacement was refused.
+//! form a transaction of their own. Otherwise an `EXPIRE` could extend an old value whose replacement was refused.
 //!
 //! The parts join the client's pipeline as ordinary commands. The router therefore sends them in parallel, with one
 //! request to each group, and the nodes need not know that they belong together.

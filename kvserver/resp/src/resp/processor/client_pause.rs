@@ -50,7 +50,7 @@ pub(in crate::resp) fn is_write_op(op: &Op) -> bool {
             .resolve(words)
             .ok()
             .is_none_or(|row| may_write(row, words) && !row.has(Flag::Admin)),
-        Op::Settle { .. } | Op::Watch { .. } | Op::IfUnchanged { .. } => false,
+        Op::UpdateLease { .. } | Op::Watch { .. } | Op::IfUnchanged { .. } => false,
         _ => true,
     }
 }

@@ -72,8 +72,8 @@ impl Fences {
         parser: &Parser,
     ) -> Option<FencePoint> {
         let end = parser.next_begins();
-        let is_check = match &state.tracker {
-            Some(tracker) if tracker.tracks_keys_of(command) => {
+        let is_check = match &state.tracking {
+            Some(tracking) if tracking.tracks_keys_of(command) => {
                 return (end > self.reads_up_to).then_some(FencePoint::BeforeRead);
             }
             Some(_) => matches!(command.name, "client|tracking" | "ping" | "info"),
@@ -108,9 +108,9 @@ impl Fences {
         let Some(caches) = caches.filter(|it| it.are_in_use()) else { return };
 
         let writes = || ops.iter().filter(|op| !op.is_read());
-        let tracker = state.tracker.as_mut();
-        let own_id = tracker.as_ref().map(|it| it.cache.id);
-        let has_own_reason = tracker.is_some_and(|it| mem::take(&mut it.needs_fence));
+        let tracking = state.tracking.as_mut();
+        let own_id = tracking.as_ref().map(|it| it.cache.id);
+        let has_own_reason = tracking.is_some_and(|it| mem::take(&mut it.needs_fence));
         if self.written_slots.is_some() || writes().next().is_none() {
             return;
         }
@@ -179,7 +179,7 @@ impl Fences {
     pub(super) fn end(&self, point: FencePoint, front: &FrontEnd, state: &ClientState) {
         let protects_cache = match point {
             FencePoint::BeforeRead => return,
-            FencePoint::BeforeCheck => state.tracker.is_some(),
+            FencePoint::BeforeCheck => state.tracking.is_some(),
             FencePoint::AfterWrite | FencePoint::BetweenRequests => true,
         };
         if let Some(listeners) = &front.listeners
@@ -189,10 +189,10 @@ impl Fences {
             listeners.caches.invalidate_all();
         }
         // A tracked script may be among the postponed commands.
-        if let Some(tracker) = &state.tracker
+        if let Some(tracking) = &state.tracking
             && point != FencePoint::BetweenRequests
         {
-            tracker.cache.set_awaits_reads(false);
+            tracking.cache.set_awaits_reads(false);
         }
     }
 }

@@ -14,24 +14,25 @@ const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// Whether the client tracks keys, or gets the invalidations of another client.
 pub(super) fn may_be_due(state: &ClientState) -> bool {
-    state.tracker.is_some() || state.client.redirected.has_any()
+    state.tracking.is_some() || state.client.redirected.has_any()
 }
 
 /// Whether the client's own invalidations go to another connection.
 pub(super) fn are_redirected(state: &ClientState) -> bool {
-    state.tracker.as_ref().is_some_and(|it| it.tracking.redirect.is_some())
+    state.tracking.as_ref().is_some_and(|it| it.status.redirect.is_some())
 }
 
 /// Appends the invalidations of the client's own cache to `out`, or redirects them.
 pub(super) fn pass_on_own(front: &FrontEnd, state: &mut ClientState, out: &mut Vec<u8>) {
-    let Some(tracker) = state.tracker.as_mut().filter(|it| it.cache.invalidations.has_any()) else {
+    let Some(tracking) = state.tracking.as_mut().filter(|it| it.cache.invalidations.has_any())
+    else {
         return;
     };
-    let invalidations = tracker.cache.invalidations.take();
+    let invalidations = tracking.cache.invalidations.take();
     let writer = &mut Writer { out, protocol: state.protocol };
     let takes_pushes = state.protocol == Protocol::Resp3;
 
-    match tracker.tracking.redirect.map(|id| front.clients.get(id).ok_or(id)) {
+    match tracking.status.redirect.map(|id| front.clients.get(id).ok_or(id)) {
         None if takes_pushes => invalidations.iter().for_each(|it| write(it, writer)),
         None => {}
         Some(Ok(target)) => {
@@ -41,8 +42,8 @@ pub(super) fn pass_on_own(front: &FrontEnd, state: &mut ClientState, out: &mut V
             target.wake();
         }
         Some(Err(id)) => {
-            tracker.tracking.is_redirect_broken = true;
-            state.client.update(|details| details.tracking = Some(tracker.tracking));
+            tracking.status.is_redirect_broken = true;
+            state.client.update(|details| details.tracking = Some(tracking.status));
             if takes_pushes {
                 writer.push(2);
                 writer.bulk(b"tracking-redir-broken");

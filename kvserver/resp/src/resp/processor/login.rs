@@ -50,7 +50,7 @@ pub(super) fn review(
     let user = login.user.clone();
     let is_waiting = state.subscriber.is_some()
         || state.monitor.is_some()
-        || state.tracker.is_some()
+        || state.tracking.is_some()
         || state.background_reply.is_some()
         || blocked.is_some();
     let why = match review {

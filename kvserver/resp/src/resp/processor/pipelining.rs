@@ -158,8 +158,8 @@ impl PipelineBuilder {
             self.offset = offset;
             self.commands.set_caller(state.caller());
         }
-        if let Some(tracker) = &mut state.tracker {
-            tracker.on_joined();
+        if let Some(tracking) = &mut state.tracking {
+            tracking.on_joined();
         }
     }
 
@@ -184,8 +184,8 @@ impl PipelineBuilder {
         out: &mut Vec<u8>,
     ) -> Option<(StoreRequest, SentPipeline)> {
         let (request, sent) = self.commands.take_request()?;
-        if let Some(tracker) = &mut state.tracker {
-            tracker.before_pipeline();
+        if let Some(tracking) = &mut state.tracking {
+            tracking.before_pipeline();
         }
         if let Some(error) = self.rejection_at(self.offset, state) {
             sent.fail(error, &mut replier(front, state, Duration::ZERO, out));

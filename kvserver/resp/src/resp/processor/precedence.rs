@@ -1,15 +1,15 @@
 //! Serves the clients that are blocked on a key before the producer's next command on that key, as Redis does.
 //!
-//! A blocked client (a *waiter*) pops its element with a separate request. Without this module, a
+//! A blocked client pops its element with a separate request. Without this module, a
 //! producer that sends `RPUSH` and then `DEL` would always be faster than that request. So when a
-//! connection adds elements to a key that has waiters, it remembers that key. Such an addition is
+//! connection adds elements to a key that has blocked clients, it remembers that key. Such an addition is
 //! called a *feed* in this module. A later command that could remove or see the new elements waits
-//! at a [`Barrier`] until the waiters at all nodes have made their attempts. Commands that only add
+//! at a [`Barrier`] until the blocked clients at all nodes have made their attempts. Commands that only add
 //! more elements do not wait.
 //!
 //! Redis executes a pipeline without interruption, and so serves only the clients that were blocked
 //! when it began. To match that, the number of barriers that one pipeline waits at for a key is
-//! limited to the number of waiters that the key had.
+//! limited to the number of blocked clients that the key had.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -40,7 +40,7 @@ pub(super) struct Precedence {
     /// pipeline may wait at for that key.
     barriers_left: BTreeMap<u64, usize>,
     /// The barrier that is due or in progress: the positions of its keys, and a cell for its
-    /// result. The result is the number of waiters that are still blocked after the barrier.
+    /// result. The result is the number of blocked clients that are still blocked after the barrier.
     barrier: Option<(Vec<u64>, Arc<OnceLock<usize>>)>,
 }
 
@@ -67,7 +67,7 @@ impl Precedence {
                 add_feed(&mut self.fed, position, fed);
             }
         }
-        let is_feed = front.has_waiters() && may_feed(command) && state.is_authenticated();
+        let is_feed = front.has_blocked_clients() && may_feed(command) && state.is_authenticated();
         if self.fed.is_empty() && !is_feed {
             return;
         }
@@ -126,7 +126,7 @@ impl Precedence {
         for node in nodes {
             front.awaited.send(PeerCall::Pass(node, Arc::clone(&barrier)));
         }
-        front.pass_to_waiters(barrier);
+        front.pass_to_blocked_clients(barrier);
     }
 
     pub(super) fn has_passed_barrier(&self) -> bool {

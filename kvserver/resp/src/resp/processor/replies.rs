@@ -49,8 +49,8 @@ pub(super) fn reject(
     front.stats.count_rejection(row.map(|row| row.id), error.code());
     let is_exec = row.is_some_and(|row| matches!(row.handler, Handler::Exec));
     let error = transactions::abort(state, error, is_exec);
-    if let Some(tracker) = &mut state.tracker {
-        tracker.has_opted &= state.transaction.is_some();
+    if let Some(tracking) = &mut state.tracking {
+        tracking.has_opted &= state.transaction.is_some();
     }
     write(state, Err(error), out);
 }

@@ -314,21 +314,21 @@ impl CommandProcessor {
     /// Records that `request` is in flight for the commands that were `sent`, and returns it.
     pub(super) fn send(&mut self, mut request: StoreRequest, sent: Sent) -> StoreRequest {
         if request.bytes > FAST_ATTEMPT_BYTES_MAX {
-            request.sharing = Sharing::Turn;
+            request.sharing = Sharing::SlowSlot;
         }
         request.flags = self.state.flags(&self.front);
         self.subscribing.on_sent();
         self.users.on_sent(&request.ops);
         self.fences.plan_after(&request.ops, &self.front, &mut self.state);
-        let needs_slot = request.sharing == Sharing::Turn;
+        let needs_slot = request.sharing == Sharing::SlowSlot;
         self.activity = Activity::InFlight(InFlight { sent, needs_slot, fence_deadline: None });
         request
     }
 
     /// Like [`send`](Self::send), for the first request of a command or transaction that is not in a pipeline.
     pub(super) fn send_alone(&mut self, request: StoreRequest, sent: Sent) -> StoreRequest {
-        if let Some(tracker) = &mut self.state.tracker {
-            tracker.before_last();
+        if let Some(tracking) = &mut self.state.tracking {
+            tracking.before_last();
         }
         self.send(request, sent)
     }

@@ -244,7 +244,7 @@ impl Announcer {
     }
 
     /// Wakes the clients whose waits are over.
-    pub(in crate::resp) fn wake_waiters(&self) {
+    pub(in crate::resp) fn wake_blocked_clients(&self) {
         let mut state = self.state.lock();
         let known = self.known_everywhere(&state);
         let (over, waiting): (BTreeMap<_, _>, _) =

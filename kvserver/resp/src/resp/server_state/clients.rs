@@ -14,7 +14,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::announcer::Counting;
 use super::awaited::Telling;
-use super::tracker::{Mode, Tracking};
+use super::tracking::{Mode, TrackingStatus};
 use crate::listeners::invalidations::Invalidations;
 use crate::resp::event_queue::Hold;
 use crate::resp::event_queue::{AddressKind, ClientHandle};
@@ -86,7 +86,7 @@ pub(in crate::resp) struct ClientDetails {
     pub(in crate::resp) telling: Weak<Telling>,
     /// The numbers of channels, patterns and shard channels that the client subscribes to.
     pub(in crate::resp) subscriptions: [usize; 3],
-    pub(in crate::resp) tracking: Option<Tracking>,
+    pub(in crate::resp) tracking: Option<TrackingStatus>,
     pub(in crate::resp) is_monitor: bool,
     /// Whether its command waits for the end of `CLIENT PAUSE`, or for eviction.
     pub(in crate::resp) is_postponed: bool,

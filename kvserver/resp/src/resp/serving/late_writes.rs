@@ -245,7 +245,7 @@ impl Driver {
             return false;
         }
 
-        let is_refused = !request.only_reads() || request.sharing == Sharing::Turn;
+        let is_refused = !request.only_reads() || request.sharing == Sharing::SlowSlot;
         if is_refused {
             self.count_as_gone(socket);
         }

@@ -12,7 +12,7 @@ use crate::resp::processor::{CommandProcessor, Next};
 const OF_KEY: &str = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n";
 const OF_ALL: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
-/// A tracker whose requests and time the test controls.
+/// A tracking client whose requests and time the test controls.
 struct Stepped {
     other: TestClient,
     processor: CommandProcessor,
@@ -67,60 +67,60 @@ impl Stepped {
 
 #[virtual_time::test]
 fn an_invalidation_does_not_overtake_the_reply_to_its_read() {
-    let mut tracker = Stepped::new("");
-    let answers = tracker.send("GET k;").unwrap();
-    tracker.other.send_lines("SET k new");
-    assert_eq!(tracker.run(""), "");
+    let mut tracking = Stepped::new("");
+    let answers = tracking.send("GET k;").unwrap();
+    tracking.other.send_lines("SET k new");
+    assert_eq!(tracking.run(""), "");
 
-    tracker.answer(&answers);
-    assert_eq!(tracker.run(""), format!("_\r\n{OF_KEY}"));
-    tracker.other.send_lines("SET k newer");
-    assert_eq!(tracker.run(""), "", "a key is invalidated once");
+    tracking.answer(&answers);
+    assert_eq!(tracking.run(""), format!("_\r\n{OF_KEY}"));
+    tracking.other.send_lines("SET k newer");
+    assert_eq!(tracking.run(""), "", "a key is invalidated once");
 }
 
 #[virtual_time::test]
 fn a_read_behind_a_request_in_flight_is_tracked_from_its_own_request_on() {
-    let mut tracker = Stepped::new("OPTIN");
-    let answers = tracker.send("CLIENT CACHING YES;GET a;CLIENT CACHING YES;GET k;").unwrap();
-    tracker.other.send_lines("SET k 1");
-    tracker.answer(&answers);
-    assert_eq!(tracker.run(""), "+OK\r\n_\r\n+OK\r\n$1\r\n1\r\n");
+    let mut tracking = Stepped::new("OPTIN");
+    let answers = tracking.send("CLIENT CACHING YES;GET a;CLIENT CACHING YES;GET k;").unwrap();
+    tracking.other.send_lines("SET k 1");
+    tracking.answer(&answers);
+    assert_eq!(tracking.run(""), "+OK\r\n_\r\n+OK\r\n$1\r\n1\r\n");
 
-    tracker.other.send_lines("SET k 2");
-    assert_eq!(tracker.run(""), OF_KEY);
+    tracking.other.send_lines("SET k 2");
+    assert_eq!(tracking.run(""), OF_KEY);
 }
 
 #[virtual_time::test]
 fn the_cached_reads_of_rueidis_share_one_request() {
-    let mut tracker = Stepped::new("OPTIN");
-    tracker.other.requests();
+    let mut tracking = Stepped::new("OPTIN");
+    tracking.other.requests();
     let reads =
         ["a", "k"].map(|key| format!("CLIENT CACHING YES;MULTI;PTTL {key};GET {key};EXEC;"));
     let replies = "+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:-2\r\n_\r\n";
-    assert_eq!(tracker.run(&(reads.concat() + "GET b;")), replies.repeat(2) + "_\r\n");
-    assert_eq!(tracker.other.requests(), [5]);
+    assert_eq!(tracking.run(&(reads.concat() + "GET b;")), replies.repeat(2) + "_\r\n");
+    assert_eq!(tracking.other.requests(), [5]);
 
-    tracker.other.send_lines("MSET b 1 k 1");
-    assert_eq!(tracker.run(""), OF_KEY);
+    tracking.other.send_lines("MSET b 1 k 1");
+    assert_eq!(tracking.run(""), OF_KEY);
 }
 
 #[virtual_time::test]
 fn a_writer_at_a_node_that_lags_gets_its_reply_together_with_an_invalidation() {
-    let mut tracker = Stepped::new("");
-    tracker.run("GET k;");
-    tracker.other.store.state.lock().catching_up = Some(Vec::new());
-    assert_eq!(tracker.run("SET uncached 1;"), "+OK\r\n");
-    assert_eq!(tracker.run("SET k 1;"), "");
+    let mut tracking = Stepped::new("");
+    tracking.run("GET k;");
+    tracking.other.store.state.lock().catching_up = Some(Vec::new());
+    assert_eq!(tracking.run("SET uncached 1;"), "+OK\r\n");
+    assert_eq!(tracking.run("SET k 1;"), "");
 
-    tracker.now = Instant::now() + Duration::from_secs(1);
-    assert_eq!(tracker.run(""), format!("+OK\r\n{OF_KEY}"));
+    tracking.now = Instant::now() + Duration::from_secs(1);
+    assert_eq!(tracking.run(""), format!("+OK\r\n{OF_KEY}"));
 }
 
 #[virtual_time::test]
 fn a_write_of_a_key_that_another_connection_caches_is_answered_after_its_invalidation() {
     let port = Port::with_event_loops(1);
-    let [mut tracker, mut writer] = [&port; 2].map(Client::of);
-    tracker.ask("HELLO 3; CLIENT TRACKING ON; GET k");
+    let [mut tracking, mut writer] = [&port; 2].map(Client::of);
+    tracking.ask("HELLO 3; CLIENT TRACKING ON; GET k");
     port.store.state.lock().catching_up = Some(Vec::new());
 
     assert_eq!(writer.ask("SET uncached 1"), "+OK");
@@ -130,15 +130,15 @@ fn a_write_of_a_key_that_another_connection_caches_is_answered_after_its_invalid
     port.wait_for(|state| state.catching_up.as_ref().unwrap().len() == 1);
     let caught_up = port.store.state.lock().catching_up.take().unwrap().remove(0);
     caught_up(Ok(()));
-    assert_eq!([writer.reply(), tracker.reply()], ["+OK", "invalidate k"]);
+    assert_eq!([writer.reply(), tracking.reply()], ["+OK", "invalidate k"]);
 }
 
 #[virtual_time::test]
 fn a_write_before_a_postponed_command_is_answered_after_its_invalidation() {
     for catches_up in [true, false] {
         let port = Port::with_event_loops(1);
-        let [mut tracker, mut writer] = [&port; 2].map(Client::of);
-        tracker.ask("HELLO 3; CLIENT TRACKING ON; GET k");
+        let [mut tracking, mut writer] = [&port; 2].map(Client::of);
+        tracking.ask("HELLO 3; CLIENT TRACKING ON; GET k");
         port.store.state.lock().catching_up = Some(Vec::new());
         port.store.state.lock().postpones_last = true;
 
@@ -158,7 +158,7 @@ fn a_write_before_a_postponed_command_is_answered_after_its_invalidation() {
         if catches_up {
             caught_up(Ok(()));
         }
-        assert_eq!([writer.reply(), tracker.reply()], ["+OK", "invalidate k"]);
+        assert_eq!([writer.reply(), tracking.reply()], ["+OK", "invalidate k"]);
         if virtual_time::is_enabled() {
             assert_eq!(began.elapsed() < Duration::from_millis(500), catches_up);
         }
@@ -171,8 +171,8 @@ fn a_write_before_a_postponed_command_is_answered_after_its_invalidation() {
 #[virtual_time::test]
 fn a_part_of_a_pipeline_that_has_executed_no_write_needs_no_fence() {
     let port = Port::with_event_loops(1);
-    let [mut tracker, mut writer] = [&port; 2].map(Client::of);
-    tracker.ask("HELLO 3; CLIENT TRACKING ON; GET k");
+    let [mut tracking, mut writer] = [&port; 2].map(Client::of);
+    tracking.ask("HELLO 3; CLIENT TRACKING ON; GET k");
     port.store.state.lock().catching_up = Some(Vec::new());
     port.store.state.lock().postpones_last = true;
 
@@ -185,21 +185,21 @@ fn a_part_of_a_pipeline_that_has_executed_no_write_needs_no_fence() {
 #[virtual_time::test]
 fn a_client_that_may_have_missed_changes_gets_its_keys_unless_it_tracks_prefixes() {
     for (options, expected) in [("", OF_KEY), ("BCAST", OF_ALL)] {
-        let mut tracker = Stepped::new(options);
-        tracker.run("GET k;");
-        tracker.other.store.listeners().unwrap().on_missed_events("the test says so");
-        assert_eq!(tracker.run(""), expected, "{options}");
+        let mut tracking = Stepped::new(options);
+        tracking.run("GET k;");
+        tracking.other.store.listeners().unwrap().on_missed_events("the test says so");
+        assert_eq!(tracking.run(""), expected, "{options}");
     }
 }
 
 #[virtual_time::test]
 fn expiry_typed_writes_flushes_and_snapshots_invalidate() {
     let check = |expected: &str, change: fn(&mut TestClient)| {
-        let mut tracker = Stepped::new("");
-        tracker.run("SET k 1 EX 5;");
-        tracker.run("GET k;");
-        change(&mut tracker.other);
-        assert_eq!(tracker.run(""), expected);
+        let mut tracking = Stepped::new("");
+        tracking.run("SET k 1 EX 5;");
+        tracking.run("GET k;");
+        change(&mut tracking.other);
+        assert_eq!(tracking.run(""), expected);
     };
     check(OF_KEY, |it| {
         it.store.state.lock().passed = Duration::from_secs(6);
@@ -216,21 +216,21 @@ fn expiry_typed_writes_flushes_and_snapshots_invalidate() {
 
 #[virtual_time::test]
 fn a_full_table_invalidates_the_keys_that_it_forgets() {
-    let mut tracker = Stepped::new("");
-    tracker.other.send_lines("CONFIG SET tracking-table-max-keys 2");
-    assert_eq!(tracker.run("EXISTS a b k;"), format!(":0\r\n{OF_KEY}"));
-    assert_eq!(tracker.other.front.cache_counts().keys, 2);
+    let mut tracking = Stepped::new("");
+    tracking.other.send_lines("CONFIG SET tracking-table-max-keys 2");
+    assert_eq!(tracking.run("EXISTS a b k;"), format!(":0\r\n{OF_KEY}"));
+    assert_eq!(tracking.other.front.cache_counts().keys, 2);
 
-    tracker.run("RESET;");
-    assert_eq!(tracker.other.front.cache_counts().bytes, 0);
-    assert!(!tracker.other.store.listeners().unwrap().is_in_use());
+    tracking.run("RESET;");
+    assert_eq!(tracking.other.front.cache_counts().bytes, 0);
+    assert!(!tracking.other.store.listeners().unwrap().is_in_use());
 }
 
 #[virtual_time::test]
 fn tracking_that_begins_inside_a_transaction_drops_its_reads() {
-    let mut tracker = Stepped::new("");
+    let mut tracking = Stepped::new("");
     assert!(
-        tracker.run("CLIENT TRACKING OFF;MULTI;CLIENT TRACKING ON;GET k;EXEC;").ends_with(OF_ALL)
+        tracking.run("CLIENT TRACKING OFF;MULTI;CLIENT TRACKING ON;GET k;EXEC;").ends_with(OF_ALL)
     );
 }
 
@@ -263,32 +263,32 @@ fn a_subscriber_gets_the_keys_of_each_prefix_until_it_leaves() {
 fn a_tracked_read_only_function_cannot_write_and_passes_a_pause_of_writes() {
     const LOAD: &str = r##"FUNCTION LOAD "#!lua name=lib\nredis.register_function('set', function() return redis.call('set', 'k', 1) end)""##;
 
-    let mut tracker = Stepped::new("");
-    assert!(tracker.other.send_lines(LOAD).starts_with("$3"));
-    tracker.other.send_lines("CLIENT PAUSE 60000 WRITE");
+    let mut tracking = Stepped::new("");
+    assert!(tracking.other.send_lines(LOAD).starts_with("$3"));
+    tracking.other.send_lines("CLIENT PAUSE 60000 WRITE");
     for commands in ["FCALL_RO set 0;", "MULTI;FCALL_RO set 0;EXEC;"] {
-        let replies = tracker.run(commands);
+        let replies = tracking.run(commands);
         assert!(replies.contains("with write flag"), "{commands} gives {replies}");
     }
-    assert_eq!(tracker.other.send_lines("EXISTS k"), ":0\r\n");
+    assert_eq!(tracking.other.send_lines("EXISTS k"), ":0\r\n");
 }
 
 #[virtual_time::test]
 fn the_prefixes_of_a_client_have_a_limit_on_their_bytes() {
-    let mut tracker = Stepped::new(&format!("BCAST PREFIX {}", "a".repeat(40_000)));
-    let reply = tracker.run(&format!("CLIENT TRACKING ON BCAST PREFIX {};", "b".repeat(40_000)));
+    let mut tracking = Stepped::new(&format!("BCAST PREFIX {}", "a".repeat(40_000)));
+    let reply = tracking.run(&format!("CLIENT TRACKING ON BCAST PREFIX {};", "b".repeat(40_000)));
     assert!(reply.starts_with("-ERR a client may have"), "{reply}");
 }
 
 #[virtual_time::test]
 fn a_table_far_above_its_limit_is_dropped_at_once_and_named_afterwards() {
-    let mut tracker = Stepped::new("");
+    let mut tracking = Stepped::new("");
     let keys: Vec<_> = (0..5000).map(|nth| nth.to_string()).collect();
-    tracker.run(&format!("EXISTS {};", keys.join(" ")));
-    tracker.other.send_lines("CONFIG SET tracking-table-max-keys 1");
+    tracking.run(&format!("EXISTS {};", keys.join(" ")));
+    tracking.other.send_lines("CONFIG SET tracking-table-max-keys 1");
 
-    assert_eq!(tracker.other.front.cache_counts().keys, 0);
-    let mut pushes = tracker.run("");
+    assert_eq!(tracking.other.front.cache_counts().keys, 0);
+    let mut pushes = tracking.run("");
     assert!(pushes.contains(">2\r\n$10\r\ninvalidate\r\n_\r\n"));
 
     // A thread lists the names, for the libraries that drop nothing else.
@@ -296,16 +296,16 @@ fn a_table_far_above_its_limit_is_dropped_at_once_and_named_afterwards() {
     while !pushes.contains(">2\r\n$10\r\ninvalidate\r\n*5000\r\n") {
         assert!(Instant::now() < deadline, "the keys are not named");
         std::thread::sleep(Duration::from_millis(1));
-        pushes += &tracker.run("");
+        pushes += &tracking.run("");
     }
 }
 
 #[virtual_time::test]
 fn a_waiting_tracking_client_that_does_not_read_gets_a_full_invalidation() {
     let port = Port::with_event_loops(1);
-    let [mut tracker, mut writer] = [&port; 2].map(Client::of);
-    tracker.ask("HELLO 3; CLIENT TRACKING ON BCAST");
-    tracker.send("BLPOP q 0");
+    let [mut tracking, mut writer] = [&port; 2].map(Client::of);
+    tracking.ask("HELLO 3; CLIENT TRACKING ON BCAST");
+    tracking.send("BLPOP q 0");
     port.wait_for_info("blocked_clients", |count| count == 1);
 
     let key = "k".repeat(60_000);
@@ -315,7 +315,7 @@ fn a_waiting_tracking_client_that_does_not_read_gets_a_full_invalidation() {
     }
     writer.ask("SET last 1");
 
-    let first_short = std::iter::repeat_with(|| tracker.reply()).find(|it| it.len() < key.len());
+    let first_short = std::iter::repeat_with(|| tracking.reply()).find(|it| it.len() < key.len());
     assert_eq!(first_short.unwrap(), "invalidate _");
 }
 

@@ -407,7 +407,7 @@ fn a_drain_after_late_reads_does_not_prevent_the_drain_for_a_later_write() {
     let release = Arc::new(Barrier::new(2));
     {
         let mut state = port.store.state.lock();
-        state.needs_turn = true;
+        state.needs_slow_slot = true;
         state.release = Some(Arc::clone(&release));
     }
     client.send("INCR n");
@@ -514,7 +514,7 @@ fn a_disconnected_client_does_not_take_the_slow_command_slot_of_a_busy_store() {
     let port = Port::open(RespOptions::default(), None);
     let postpone_slowly = || {
         let mut state = port.store.state.lock();
-        state.needs_turn = true;
+        state.needs_slow_slot = true;
         state.delay = Some(LATE_AFTER);
     };
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use oarlock_keyspace::clock::{Clock, Reading, Stamp};
+use oarlock_keyspace::clock::{Clock, Reading, Timestamp};
 use oarlock_keyspace::{Answers, Batch, Database, Keyspace, Level, Op, execute_in_batch};
 
 use crate::KeyCounts;
@@ -47,7 +47,7 @@ impl TestMachine {
         let Self { keyspace, audience } = self;
         audience.begin_entry(keyspace, None);
         keyspace.sweep(SWEPT_KEYS + list.len());
-        keyspace.return_deliveries(index, SWEPT_KEYS);
+        keyspace.return_expired_leases(index, SWEPT_KEYS);
         keyspace.sweep_fields(index);
 
         let (ops, batch) = Batch::split(list);
@@ -62,7 +62,8 @@ impl TestMachine {
     fn clock_after(&self, passed: Duration) -> Clock {
         let monotonic = i64::try_from(passed.as_micros()).unwrap();
         let wall = START_MICROS + monotonic;
-        let stamp = Stamp { term: 1, monotonic, last: Reading::default(), wall, wall_error: 0 };
-        self.keyspace.clock.after(&stamp).unwrap()
+        let timestamp =
+            Timestamp { term: 1, monotonic, last: Reading::default(), wall, wall_error: 0 };
+        self.keyspace.clock.after(&timestamp).unwrap()
     }
 }

@@ -5,12 +5,12 @@ mod back_pressure;
 mod caching;
 mod conversations;
 mod data;
-mod deliveries;
 mod disconnects;
 mod handshakes;
 mod hang_ups;
 mod joined;
 mod late_handshakes;
+mod leases;
 mod line_client;
 mod machine;
 mod memory;
@@ -59,7 +59,7 @@ struct TestState {
     /// The errors with which the next requests fail.
     failures: VecDeque<ExecuteError>,
     /// Whether the next request, which has one operation, is told that it needs the slow-command slot.
-    needs_turn: bool,
+    needs_slow_slot: bool,
     /// Whether the last operation of the next request is postponed.
     postpones_last: bool,
     /// Delays the answer to every request.
@@ -218,10 +218,11 @@ impl TestStore {
     /// Executes a request on the calling thread, unless the test has queued a failure.
     fn execute_now(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {
         let mut state = self.state.lock();
-        if std::mem::take(&mut state.needs_turn) {
-            return Ok(
-                vec![oarlock_keyspace::Answer::Error(oarlock_keyspace::OpError::NeedsTurn)].into()
-            );
+        if std::mem::take(&mut state.needs_slow_slot) {
+            return Ok(vec![oarlock_keyspace::Answer::Error(
+                oarlock_keyspace::OpError::NeedsSlowSlot,
+            )]
+            .into());
         }
         if std::mem::take(&mut state.postpones_last) {
             drop(state);

@@ -141,12 +141,12 @@ fn the_reply_to_subscribe_waits_for_the_other_nodes_and_keeps_its_place() {
 }
 
 #[virtual_time::test]
-fn a_waiter_is_shown_as_blocked_once_the_other_nodes_know_its_key_or_are_late() {
+fn a_client_is_shown_as_blocked_once_the_other_nodes_know_its_key_or_are_late() {
     let Pair { ports: [first, _], routes, .. } = &Pair::start();
     let paused_at = Instant::now();
     routes[1].pause();
-    let mut waiter = first.connect();
-    waiter.write_all(b"BLPOP q 0\r\n").unwrap();
+    let mut blocked = first.connect();
+    blocked.write_all(b"BLPOP q 0\r\n").unwrap();
     first.wait_for_info("blocked_clients", |clients| clients == 1);
     assert!(paused_at.elapsed() >= BARRIER_MAX);
 }

@@ -116,7 +116,7 @@ impl Store for PreparedStore {
     fn execute_batch(&self, BatchRequest { ops, batch, .. }: BatchRequest, done: BatchDone) {
         let keys =
             ops.iter().flat_map(oarlock_keyspace::keys_of).flatten().map(|byte| char::from(*byte));
-        self.asked.lock().push((keys.collect(), batch.takes_turn));
+        self.asked.lock().push((keys.collect(), batch.takes_slow_slot));
         done(BatchResult::Whole(self.results.lock().pop_front().unwrap().map(Into::into)));
     }
 
@@ -149,7 +149,7 @@ fn converse<const N: usize>(
 }
 
 const DEFERRED: Answer = Answer::Error(OpError::Deferred);
-const NEEDS_TURN: Answer = Answer::Error(OpError::NeedsTurn);
+const NEEDS_SLOW_SLOT: Answer = Answer::Error(OpError::NeedsSlowSlot);
 
 #[virtual_time::test]
 fn only_postponed_commands_are_sent_again_and_replies_keep_their_order() {
@@ -157,7 +157,7 @@ fn only_postponed_commands_are_sent_again_and_replies_keep_their_order() {
     let (replies, asked) = converse(
         "SET a 1\r\nINCR b\r\nINCR c\r\nSET d 1\r\n",
         [
-            Ok(vec![Answer::Ok, NEEDS_TURN, Integer(3), DEFERRED]),
+            Ok(vec![Answer::Ok, NEEDS_SLOW_SLOT, Integer(3), DEFERRED]),
             Ok(vec![Integer(2)]),
             Ok(vec![Answer::Ok]),
         ],
@@ -172,7 +172,7 @@ fn a_long_command_shares_its_time_with_no_later_transaction() {
     let (replies, asked) = converse(
         "INCR a\r\nMULTI\r\nINCR b\r\nINCR c\r\nEXEC\r\n",
         [
-            Ok(vec![NEEDS_TURN, DEFERRED, DEFERRED]),
+            Ok(vec![NEEDS_SLOW_SLOT, DEFERRED, DEFERRED]),
             Ok(vec![Integer(1)]),
             Ok(vec![Integer(2), Integer(3)]),
         ],
@@ -186,7 +186,7 @@ fn a_refused_slow_command_fails_the_rest_of_the_pipeline_without_inviting_a_writ
     for (executed, code) in [("STRLEN", "-TRYAGAIN"), ("INCR", "-UNKNOWNRESULT")] {
         let (replies, asked) = converse(
             &format!("INCR a\r\n{executed} b\r\nINCR c\r\nPING\r\nINCR d\r\n"),
-            [Ok(vec![NEEDS_TURN, Answer::Integer(2), DEFERRED]), Err(ExecuteError::Busy)],
+            [Ok(vec![NEEDS_SLOW_SLOT, Answer::Integer(2), DEFERRED]), Err(ExecuteError::Busy)],
         );
         let codes: Vec<_> = replies.lines().map(|line| line.split(' ').next().unwrap()).collect();
         assert_eq!(codes, [code, ":2", code, "+PONG", code]);
@@ -200,7 +200,7 @@ fn a_postponed_transaction_is_sent_again_whole_and_a_too_large_one_is_aborted() 
     let too_large = Answer::Error(OpError::TransactionTooManyScriptSteps);
     let (replies, asked) = converse(
         "MULTI\r\nINCR a\r\nINCR b\r\nEXEC\r\n",
-        [Ok(vec![DEFERRED; 2]), Ok(vec![NEEDS_TURN, DEFERRED]), Ok(vec![too_large; 2])],
+        [Ok(vec![DEFERRED; 2]), Ok(vec![NEEDS_SLOW_SLOT, DEFERRED]), Ok(vec![too_large; 2])],
     );
     let error = replies.lines().last().unwrap();
     assert!(error.starts_with("-EXECABORT") && error.contains("script-max-steps"), "{replies}");
@@ -212,7 +212,10 @@ fn a_transaction_that_another_group_has_executed_is_neither_repeated_nor_failed(
     use Answer::Integer;
     let (replies, asked) = converse(
         "MULTI\nSET a 1\nSET b 1\nEXEC\nMULTI\nINCR c\nINCR d\nEXEC\nMULTI\nINCR e\nEXEC\nMULTI\nINCR f\n",
-        [Ok(vec![NEEDS_TURN, DEFERRED, Integer(3), Integer(4), DEFERRED]), Err(ExecuteError::Busy)],
+        [
+            Ok(vec![NEEDS_SLOW_SLOT, DEFERRED, Integer(3), Integer(4), DEFERRED]),
+            Err(ExecuteError::Busy),
+        ],
     );
     let codes: Vec<_> = replies.lines().map(|line| line.split(' ').next().unwrap()).collect();
     assert_eq!(

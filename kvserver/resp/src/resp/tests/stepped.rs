@@ -182,10 +182,10 @@ fn a_consumer_waits_on_if_the_write_of_its_idle_time_is_refused() {
 fn the_fence_after_the_last_write_of_an_evicted_client_ends() {
     let TestClient { front, store, .. } = TestClient::new();
     let handle = ClientHandle { events: EventQueue::new(Poller::new().unwrap()).into(), token: 0 };
-    let (_tracker_end, mut tracker) = connect_with(&front, Some(handle));
+    let (_tracking_end, mut tracking) = connect_with(&front, Some(handle));
     let now = Instant::now();
-    tracker.feed(b"HELLO 3\r\nCLIENT TRACKING ON BCAST\r\n", &front, now);
-    assert!(matches!(advance(&mut tracker, now), Next::NeedsInput));
+    tracking.feed(b"HELLO 3\r\nCLIENT TRACKING ON BCAST\r\n", &front, now);
+    assert!(matches!(advance(&mut tracking, now), Next::NeedsInput));
 
     let (_client, mut socket) = connect(&front);
     socket.feed(b"SET k v\r\n", &front, now);

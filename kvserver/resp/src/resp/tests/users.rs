@@ -191,7 +191,7 @@ fn only_a_change_of_users_that_may_have_taken_effect_makes_other_clients_read_th
         let mut admin = admin();
         let mut other = admin.beside();
         admin.store.state.lock().catching_up = Some(Vec::new());
-        admin.store.state.lock().needs_turn = is_postponed;
+        admin.store.state.lock().needs_slow_slot = is_postponed;
         admin.fail_next(error.clone());
         assert!(admin.send_lines("ACL SETUSER app on").starts_with('-'));
 

@@ -9,7 +9,7 @@ use super::*;
 
 impl Port {
     /// A new client that sleeps in `command`, as the `nth` one that does.
-    fn waiter(&self, nth: usize, command: &str) -> TcpStream {
+    fn blocked(&self, nth: usize, command: &str) -> TcpStream {
         let mut client = self.connect();
         client.write_all(format!("{command}\r\n").as_bytes()).unwrap();
         self.wait_for_info("blocked_clients", |count| count == nth);
@@ -26,20 +26,20 @@ fn popped(key: &str, element: &str) -> String {
 }
 
 #[virtual_time::test]
-fn waiters_are_served_in_order_with_one_write_each() {
+fn blocked_clients_are_served_in_order_with_one_write_each() {
     let port = Port::with_event_loops(1);
-    let mut waiters: Vec<_> = (1..=20).map(|nth| port.waiter(nth, "BLPOP q 0")).collect();
+    let mut blocked_clients: Vec<_> = (1..=20).map(|nth| port.blocked(nth, "BLPOP q 0")).collect();
     assert_eq!(port.entries(), 0, "waiting writes nothing");
     port.wait_for_info("total_blocking_keys", |count| count == 1);
 
     let mut producer = port.connect();
     exchange(&mut producer, "RPUSH q a\r\n", ":1\r\n");
-    expect_replies(&mut waiters[0], &popped("q", "a"));
+    expect_replies(&mut blocked_clients[0], &popped("q", "a"));
     assert_eq!(port.entries(), 2);
 
     exchange(&mut producer, "RPUSH q b c\r\n", ":2\r\n");
-    expect_replies(&mut waiters[1], &popped("q", "b"));
-    expect_replies(&mut waiters[2], &popped("q", "c"));
+    expect_replies(&mut blocked_clients[1], &popped("q", "b"));
+    expect_replies(&mut blocked_clients[2], &popped("q", "c"));
     port.wait_for_info("blocked_clients", |count| count == 17);
     assert_eq!(port.entries(), 4, "the two pops share an entry");
 }
@@ -47,7 +47,7 @@ fn waiters_are_served_in_order_with_one_write_each() {
 #[virtual_time::test]
 fn earlier_replies_are_sent_before_the_wait_and_later_commands_follow_it() {
     let port = Port::with_event_loops(1);
-    let mut client = port.waiter(1, "INCR n\r\nBZPOPMIN z 0\r\nINCR n");
+    let mut client = port.blocked(1, "INCR n\r\nBZPOPMIN z 0\r\nINCR n");
     expect_replies(&mut client, ":1\r\n");
 
     exchange(
@@ -72,9 +72,9 @@ fn a_wait_ends_with_its_time_out_or_an_error_and_never_begins_in_a_transaction()
 }
 
 #[virtual_time::test]
-fn a_pop_does_not_time_out_while_there_is_an_element_that_no_older_waiter_was_woken_for() {
+fn a_pop_does_not_time_out_while_there_is_an_element_that_no_older_client_was_woken_for() {
     let port = Port::with_event_loops(1);
-    let _older = port.waiter(1, "BLPOP q 0");
+    let _older = port.blocked(1, "BLPOP q 0");
 
     // The push goes to a state whose entries this node does not hear of.
     let unseen = TestMachine::default();
@@ -120,10 +120,10 @@ fn a_pop_that_was_not_woken_makes_a_last_attempt_when_it_times_out() {
 }
 
 #[virtual_time::test]
-fn a_woken_waiter_that_takes_nothing_wakes_the_next_one() {
+fn a_woken_client_that_takes_nothing_wakes_the_next_one() {
     let port = Port::with_event_loops(2);
-    let mut first = port.waiter(1, "BRPOPLPUSH q text 0");
-    let mut second = port.waiter(2, "BLPOP q 0");
+    let mut first = port.blocked(1, "BRPOPLPUSH q text 0");
+    let mut second = port.blocked(2, "BLPOP q 0");
 
     exchange(&mut port.connect(), "SET text v\r\nRPUSH q a\r\n", "+OK\r\n:1\r\n");
     expect_replies(&mut first, "-WRONGTYPE");
@@ -134,7 +134,7 @@ fn a_woken_waiter_that_takes_nothing_wakes_the_next_one() {
 fn the_end_of_the_input_ends_a_wait_even_behind_unread_commands() {
     let port = Port::with_event_loops(1);
     for later_commands in [0, 24_000] {
-        let mut client = port.waiter(1, "BLPOP q 0");
+        let mut client = port.blocked(1, "BLPOP q 0");
         client.write_all(&b"PING\r\n".repeat(later_commands)).unwrap();
         client.shutdown(Shutdown::Write).unwrap();
         assert_eq!(read_all(client), "");
@@ -143,11 +143,11 @@ fn the_end_of_the_input_ends_a_wait_even_behind_unread_commands() {
 }
 
 #[virtual_time::test]
-fn an_operator_sees_and_unblocks_a_waiter() {
+fn an_operator_sees_and_unblocks_a_client() {
     let port = Port::with_event_loops(2);
     let mut operator = port.redis("");
     for (reason, reply) in [("TIMEOUT", "*-1\r\n"), ("ERROR", "-UNBLOCKED")] {
-        let mut client = port.waiter(1, "BRPOP q 0");
+        let mut client = port.blocked(1, "BRPOP q 0");
         let list: String = redis::cmd("client").arg("list").query(&mut operator).unwrap();
         let line = list.lines().find(|line| line.contains(" flags=b ")).unwrap();
         assert!(line.contains(" cmd=brpop "), "{line}");
@@ -168,7 +168,7 @@ fn a_blocked_client_gets_an_element_that_arrived_in_a_snapshot() {
     let snapshot = std::mem::take(&mut other.store.state.lock().machine.keyspace);
 
     let port = Port::with_event_loops(1);
-    let mut client = port.waiter(1, "BLPOP q 0");
+    let mut client = port.blocked(1, "BLPOP q 0");
     let mut state = port.store.state.lock();
     state.index = 1;
     state.machine.keyspace = snapshot;
@@ -201,13 +201,13 @@ fn each_consumer_that_takes_an_entry_wakes_the_next_and_a_reader_of_later_ids_sl
     let entry = |id| format!("*1 *2 $1 s *1 *2 $3 {id}-0 *2 $1 f $1 v ").replace(' ', "\r\n");
 
     let consume = "XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS s >";
-    let consumers = [1, 2].map(|nth| (nth, port.waiter(nth, consume)));
+    let consumers = [1, 2].map(|nth| (nth, port.blocked(nth, consume)));
     exchange(&mut producer, "XADD s 1 f v\r\nXADD s 2 f v\r\n", "$3\r\n1-0\r\n$3\r\n2-0\r\n");
     for (nth, mut consumer) in consumers {
         expect_replies(&mut consumer, &entry(nth));
     }
 
-    let mut reader = port.waiter(1, "XREAD BLOCK 0 STREAMS s 8");
+    let mut reader = port.blocked(1, "XREAD BLOCK 0 STREAMS s 8");
     port.store.state.lock().requests.clear();
     for id in 3..=9 {
         exchange(&mut producer, &format!("XADD s {id} f v\r\n"), &format!("$3\r\n{id}-0\r\n"));
@@ -221,9 +221,9 @@ fn a_blocked_claim_gets_an_entry_that_becomes_idle_even_behind_a_reader_without_
     let port = Port::with_event_loops(1);
     let mut producer = port.connect();
     exchange(&mut producer, "XGROUP CREATE s g 0 MKSTREAM\r\n", "+OK\r\n");
-    let mut stalled = port.waiter(1, "XREADGROUP GROUP g stalled BLOCK 0 STREAMS s >");
-    let _plain = port.waiter(2, "XREADGROUP GROUP g plain BLOCK 0 STREAMS s >");
-    let mut claimer = port.waiter(3, "XREADGROUP GROUP g claimer BLOCK 0 CLAIM 700 STREAMS s >");
+    let mut stalled = port.blocked(1, "XREADGROUP GROUP g stalled BLOCK 0 STREAMS s >");
+    let _plain = port.blocked(2, "XREADGROUP GROUP g plain BLOCK 0 STREAMS s >");
+    let mut claimer = port.blocked(3, "XREADGROUP GROUP g claimer BLOCK 0 CLAIM 700 STREAMS s >");
 
     let entries_before = port.entries();
     exchange(&mut producer, "XADD s 1 f v\r\n", "$3\r\n1-0\r\n");

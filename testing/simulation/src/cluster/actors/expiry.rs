@@ -7,7 +7,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use oarlock_kvserver::{ClockReport, Condition, Expiry, NodeClock, Now, Op, Request, Stamp};
+use oarlock_kvserver::{ClockReport, Condition, Expiry, NodeClock, Now, Op, Request, Timestamp};
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
 
@@ -67,16 +67,16 @@ impl Cluster {
     }
 
     /// Adds the node's time to a request that needs it.
-    pub(crate) fn stamp(&mut self, id: PeerId, request: &mut Request) {
-        if self.nodes[id].running().clock.must_stamp(&request.ops) {
-            request.stamp(self.make_stamp(id));
+    pub(crate) fn timestamp(&mut self, id: PeerId, request: &mut Request) {
+        if self.nodes[id].running().clock.must_timestamp(&request.ops) {
+            request.timestamp(self.make_timestamp(id));
         }
     }
 
     /// Returns the timestamp that node `id` attaches to a request. A real node may first have to wait until another
     /// node has reported its time, to confirm the node's own clock. The simulation does not wait, but supplies a
     /// correct report immediately.
-    fn make_stamp(&mut self, id: PeerId) -> Stamp {
+    fn make_timestamp(&mut self, id: PeerId) -> Timestamp {
         let now = self.read_clocks(id);
         let correct = NodeClock::default().report(Now { wall: self.true_unix_time(), ..now });
         let others = self.count_other_clocks(id);
@@ -85,12 +85,12 @@ impl Cluster {
         let process = self.nodes[id].running();
         match others.first() {
             None if is_leader => self.locks.note_lone_skew(process.wall_clock_skew),
-            Some(&other) if !process.clock.may_stamp(now) => {
+            Some(&other) if !process.clock.may_timestamp(now) => {
                 process.clock.hear(other, correct, now);
             }
             _ => {}
         }
-        process.clock.stamp(process.peer.current_term(), now)
+        process.clock.timestamp(process.peer.current_term(), now)
     }
 
     /// Tells the `NodeClock` of node `id` which other members exist, so that it knows whose clocks to compare with.
@@ -144,7 +144,7 @@ impl Cluster {
     /// The leader appends either a lock request or, if one is due, an entry that advances the
     /// clock.
     fn on_leader_tick(&mut self, id: PeerId, now: Now) {
-        let stamp = self.make_stamp(id);
+        let timestamp = self.make_timestamp(id);
         let process = self.nodes[id].running();
         let term = process.peer.current_term();
         let is_tick_due = process.clock.next_tick(term, now) == Some(Duration::ZERO);
@@ -153,17 +153,17 @@ impl Cluster {
         // entry, the key could reappear under a new leader whose clock is behind.
         let store = process.peer.machine();
         let reads = read_all_locks();
-        let is_same = store.read_at(&reads, &stamp) == store.read(&reads);
+        let is_same = store.read_at(&reads, &timestamp) == store.read(&reads);
         self.engine.require(Invariant::NeverEarlyNeverBack, is_same, || {
             format!("a read at S{id} misses a key that no entry has expired")
         });
 
         let request = if !self.engine.healed && self.engine.random.permille(LOCK_REQUEST_PERMILLE) {
             let mut request = self.random_lock_request();
-            self.stamp(id, &mut request);
+            self.timestamp(id, &mut request);
             request
         } else if is_tick_due {
-            Request::tick(stamp)
+            Request::tick(timestamp)
         } else {
             return;
         };

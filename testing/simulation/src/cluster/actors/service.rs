@@ -32,7 +32,7 @@ impl Cluster {
         } else {
             let mut request = request.clone();
             self.mark_as_batch(node, &mut request);
-            self.stamp(node, &mut request);
+            self.timestamp(node, &mut request);
             let command = codec::encode(&request).expect("the request is small");
             let reply = self.reply_callback(node, attempt);
             self.peer_mut(node).submit_with(command.into(), now, |result| reply(result.into()));

@@ -225,7 +225,7 @@ impl Cluster {
             && self.engine.random.permille(BATCH_PROBE_PERMILLE);
         let probe = if is_batch { batch_probe } else { plain_probe };
         let mut request = probe(self.upgrade.probe_count);
-        self.stamp(leader, &mut request);
+        self.timestamp(leader, &mut request);
         self.submit_without_reply(leader, &request);
     }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_keyspace::commands::{Attempt, Finding};
-use oarlock_kvserver::{Batch, KvReply, Waiter};
+use oarlock_kvserver::{Batch, BlockedClient, KvReply};
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
 
@@ -89,10 +89,10 @@ impl Cluster {
         id: PeerId,
         expects_data: bool,
         wake_signal: &Arc<WakeSignal>,
-    ) -> (Waiter, Attempt) {
+    ) -> (BlockedClient, Attempt) {
         let listeners = self.peer(id).machine().listeners();
         let call = self.awaited_queue().waiting_pop();
-        Waiter::join(listeners, &call, expects_data, Arc::clone(wake_signal).into())
+        BlockedClient::join(listeners, &call, expects_data, Arc::clone(wake_signal).into())
     }
 
     fn end_wait(&mut self, id: PeerId, client: usize, has_taken: bool) {

@@ -43,12 +43,12 @@ impl Cluster {
     pub(super) fn queue_request(&mut self, id: PeerId, (action, op): (ActionId, Op)) -> Request {
         let mut batch = Batch::default();
         batch.push(1, false);
-        batch.notes_deliveries = self.mutant != Some(ServiceMutant::PopsWithoutDelivery);
+        batch.takes_leases = self.mutant != Some(ServiceMutant::PopsWithoutLease);
 
         let seq = action as u64 + 1;
         let ops = vec![op, Op::Batch(batch)];
         let mut request = Request { client: QUEUE_CLIENT, seq, acked_below: seq, ops };
-        self.stamp(id, &mut request);
+        self.timestamp(id, &mut request);
 
         let text = format_args!("S{id} submits request {seq} about a queue");
         self.engine.record("QUEUE", &[id.0, seq], text);

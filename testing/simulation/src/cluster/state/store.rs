@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use oarlock_kvserver::{
-    Answers, ApplyResult, KvMachine, Level, Limits, Listeners, Op, Request, Stamp, Timing,
+    Answers, ApplyResult, KvMachine, Level, Limits, Listeners, Op, Request, Timestamp, Timing,
 };
 use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMachine};
 
@@ -109,8 +109,8 @@ impl Store {
         self.machine.read(ops)
     }
 
-    pub(crate) fn read_at(&self, ops: &[Op], stamp: &Stamp) -> Answers {
-        self.machine.read_at(ops, stamp)
+    pub(crate) fn read_at(&self, ops: &[Op], timestamp: &Timestamp) -> Answers {
+        self.machine.read_at(ops, timestamp)
     }
 
     pub(crate) fn timing(&self) -> Timing {

@@ -1,4 +1,4 @@
-//! The clients of one process that block on a job queue. Each holds a production [`Waiter`] while
+//! The clients of one process that block on a job queue. Each holds a production [`BlockedClient`] while
 //! it waits.
 
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
 use std::time::Instant;
 
-use oarlock_kvserver::Waiter;
+use oarlock_kvserver::BlockedClient;
 
 /// How many such clients a process has.
 pub(crate) const CLIENTS: usize = 3;
@@ -36,7 +36,7 @@ pub(crate) struct WaitingClient {
 /// One blocking pop.
 pub(crate) struct Wait {
     /// `None` only under a mutant.
-    pub(crate) waiter: Option<Waiter>,
+    pub(crate) waiter: Option<BlockedClient>,
     pub(crate) wake_signal: Arc<WakeSignal>,
     pub(crate) stage: Stage,
     pub(crate) deadline: Instant,

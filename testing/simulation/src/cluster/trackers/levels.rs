@@ -39,7 +39,7 @@ pub(crate) fn expected_answers(probe: &Request, level: Level) -> Vec<Answer> {
     if !is_batch(probe) {
         return vec![told];
     }
-    vec![Answer::Error(OpError::NeedsTurn), Answer::Error(OpError::Deferred), Answer::Nil, told]
+    vec![Answer::Error(OpError::NeedsSlowSlot), Answer::Error(OpError::Deferred), Answer::Nil, told]
 }
 
 pub(crate) fn is_batch(request: &Request) -> bool {

@@ -141,7 +141,7 @@ impl Oracle {
             });
         }
 
-        let writes = ops.iter().filter(|op| !matches!(op, Op::Stamp(_) | Op::Batch(_)));
+        let writes = ops.iter().filter(|op| !matches!(op, Op::Timestamp(_) | Op::Batch(_)));
         let expected: Vec<Answer> = writes.map(|op| self.write(index, op)).collect();
         checks.require(Invariant::ExactlyOnce, expected[..] == answers[..], || {
             format!("at {index} S{peer} answers {answers:?} instead of {expected:?}")

@@ -238,7 +238,7 @@ impl Messages {
         let number: usize = number.expect("each message is a number with the padding");
         let result = self.sent.lock().check_received(&mut subscriber.subscription, number);
         if result.is_ok() {
-            self.sent.lock().record_delivery(number);
+            self.sent.lock().record_lease(number);
         }
         self.world.require(Invariant::SubscribersSeeOneOrder, result.is_ok(), || {
             format!("on {channel} at {}: {}", name_of(subscriber.node), result.unwrap_err())

@@ -69,7 +69,7 @@ impl Stream {
                 continue;
             };
 
-            for (id, number) in self.take_delivery(&reply) {
+            for (id, number) in self.take_lease(&reply) {
                 if self.world.permille(800) {
                     let outcome = client.ask(&if number % 2 == 0 {
                         format!("XACK {key} workers {id}")
@@ -88,7 +88,7 @@ impl Stream {
     }
 
     /// Records the new entries in a reply to `XREADGROUP`, and returns their ids and numbers.
-    fn take_delivery(&self, reply: &Reply) -> Vec<(String, i64)> {
+    fn take_lease(&self, reply: &Reply) -> Vec<(String, i64)> {
         let entries = reply.items().first().map_or_else(Vec::new, |it| entries_in(&it.items()[1]));
         for (id, number) in &entries {
             let is_first = self.delivered.lock().insert(*number, Some(true)).is_none();
@@ -101,7 +101,7 @@ impl Stream {
 
     fn check_in_the_end(&self, clients: &mut Clients, added: &[i64]) {
         let key = &self.key;
-        self.take_delivery(
+        self.take_lease(
             &clients.ask_when_healed(&format!("XREADGROUP GROUP workers last STREAMS {key} >")),
         );
         let claimed =

@@ -149,17 +149,17 @@ fn a_broadcast_has_its_own_round_which_is_repeated_until_each_slot_is_covered_on
 
 #[test]
 fn a_postponed_operation_postpones_the_unsent_ones_of_its_own_client_only() {
-    let needs_turn = Answer::Error(OpError::NeedsTurn);
+    let needs_slow_slot = Answer::Error(OpError::NeedsSlowSlot);
     let mut batch = Batch::default();
     batch.push(2, false);
     batch.push(1, false);
     let ops = vec![increment(STAYS), Op::DbSize, increment(MOVES)];
 
     let mut routing = Routing::new(ops, Atomicity::Batch(batch), view(false));
-    assert!(routing.round([(FIRST, &[0], Ok(answers(std::slice::from_ref(&needs_turn))))]));
+    assert!(routing.round([(FIRST, &[0], Ok(answers(std::slice::from_ref(&needs_slow_slot))))]));
     assert!(!routing.round([(SECOND, &[2], Ok(answers(&[Answer::Integer(1)])))]));
     let deferred = Answer::Error(OpError::Deferred);
-    assert_eq!(routing.finish(), Ok(vec![needs_turn, deferred, Answer::Integer(1)]));
+    assert_eq!(routing.finish(), Ok(vec![needs_slow_slot, deferred, Answer::Integer(1)]));
 }
 
 #[test]
@@ -425,7 +425,7 @@ fn a_flush_is_repeated_only_at_a_group_that_has_received_slots_since_it_was_flus
     ]));
 
     // The flush has begun, so it is not postponed even if no group executes it in this round.
-    let postponed = broadcast_result(0..150, Answer::Error(OpError::NeedsTurn));
+    let postponed = broadcast_result(0..150, Answer::Error(OpError::NeedsSlowSlot));
     assert!(routing.round([(FIRST, &[0], postponed)]));
     assert!(!routing.round([(FIRST, &[0], flushed(0..150))]));
     assert_eq!(routing.finish(), Ok(vec![Answer::Reply("+OK\r\n".into())]));
@@ -445,7 +445,7 @@ fn a_flush_that_every_group_has_refused_is_reported_as_not_executed() {
 
 #[test]
 fn a_flush_that_is_a_slow_command_in_one_group_is_completed_only_there() {
-    let slow = |slots| broadcast_result(slots, Answer::Error(OpError::NeedsTurn));
+    let slow = |slots| broadcast_result(slots, Answer::Error(OpError::NeedsSlowSlot));
 
     let mut routing = flush_of_three_groups();
     assert!(routing.round([
@@ -454,7 +454,8 @@ fn a_flush_that_is_a_slow_command_in_one_group_is_completed_only_there() {
         (THIRD, &[0], Ok(answers(&[]))),
     ]));
     let calls = routing.request.next_calls(0, &routing.view);
-    let are_slow: Vec<_> = calls.iter().map(|it| it.batch.as_ref().unwrap().takes_turn).collect();
+    let are_slow: Vec<_> =
+        calls.iter().map(|it| it.batch.as_ref().unwrap().takes_slow_slot).collect();
     assert_eq!(are_slow, [true, false]);
     assert!(
         !routing.round([(SECOND, &[0], flushed(100..200)), (THIRD, &[0], flushed(200..SLOTS))])
@@ -468,5 +469,5 @@ fn a_flush_that_is_a_slow_command_in_one_group_is_completed_only_there() {
         (SECOND, &[0], slow(100..200)),
         (THIRD, &[0], slow(200..SLOTS)),
     ]));
-    assert_eq!(routing.finish(), Ok(vec![Answer::Error(OpError::NeedsTurn)]));
+    assert_eq!(routing.finish(), Ok(vec![Answer::Error(OpError::NeedsSlowSlot)]));
 }

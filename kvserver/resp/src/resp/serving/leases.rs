@@ -1,13 +1,13 @@
 //! Decides whether a client has received the reply to its pop, and so whether the popped element stays removed.
 //!
-//! The store keeps a popped element under a lease, which the code calls a *delivery*. This module settles each lease:
+//! The store keeps a popped element under a lease. This module ends each lease:
 //!
 //! - It *confirms* the lease once the client's TCP stack has acknowledged the reply, and a short
 //!   waiting time (the *hold*) has passed.
 //! - It *hands the element back* if the connection fails or stalls before that acknowledgement, or
 //!   is reset during the hold. Such a reset suggests that the client was killed with the reply
 //!   unread in its socket.
-//! - It *prolongs* a lease that waits for the worker's next command (see below). No other lease is prolonged.
+//! - It *extends* a lease that waits for the worker's next command (see below). No other lease is extended.
 //!
 //! The kernel has no event for a TCP acknowledgement. So a connection with an open lease is polled every 20 ms, and at
 //! each of its other events.
@@ -19,17 +19,17 @@
 //! Depending on a setting, a lease is confirmed only when the worker sends its next command. Until
 //! then, the element is handed back however its connection ends, because a proxy closes the
 //! connection of a vanished worker normally. Once the reply has been acknowledged, polling twice
-//! per second is enough to prolong such a lease.
+//! per second is enough to extend such a lease.
 
 use std::collections::BTreeSet;
 use std::net::Shutdown;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::Settlement::{Confirm, HandBack, Prolong, Reset};
+use oarlock_keyspace::LeaseUpdate::{Ack, Extend, Nack, Reset};
 use oarlock_keyspace::{Answer, Receipt};
 use socket2::SockRef;
 
-use super::settlements::Settlements;
+use super::lease_updates::LeaseUpdates;
 use crate::error::ExecuteError;
 use crate::mistake::NodeMistake;
 use crate::resp::connection::ClientSocket;
@@ -41,12 +41,12 @@ use crate::resp::stream::ClientStream;
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 const LOOK_INTERVAL_AWAITING: Duration = Duration::from_millis(500);
 
-/// The deliveries of one event loop.
+/// The leases of one event loop.
 #[derive(Default)]
-pub(in crate::resp) struct Deliveries {
-    /// The deliveries whose outcome is known, on their way to the store.
-    pub(in crate::resp) settlements: Settlements,
-    /// The tokens of the connections that have had unconfirmed deliveries since all were last polled.
+pub(in crate::resp) struct Leases {
+    /// The leases whose outcome is known, on their way to the store.
+    pub(in crate::resp) updates: LeaseUpdates,
+    /// The tokens of the connections that have had unconfirmed leases since all were last polled.
     watched: BTreeSet<u64>,
     closed: Vec<ClosedConnection>,
     /// Set while any connection is watched or closed.
@@ -63,9 +63,9 @@ struct ClosedConnection {
     unconfirmed: Unconfirmed,
 }
 
-impl Deliveries {
-    /// Settles what it can of a connection's deliveries. Returns false if the connection has stalled, or is reset.
-    pub(in crate::resp) fn settle_connection(
+impl Leases {
+    /// Acks, nacks or extends a connection's leases. Returns false if the connection has stalled, or is reset.
+    pub(in crate::resp) fn update_leases_of(
         &mut self,
         token: u64,
         socket: &mut ClientSocket,
@@ -88,12 +88,12 @@ impl Deliveries {
         // Errors may take the place of an evicted client's replies.
         if socket.is_evicted() {
             let unwritten = socket.unconfirmed.take_beyond(socket.written_bytes);
-            self.settlements.add(unwritten, HandBack, now);
+            self.updates.add(unwritten, Nack, now);
         }
         let acknowledged = acknowledged_bytes(&socket.stream, socket.wire_bytes);
-        self.settlements.add(socket.unconfirmed.take_overdue(now), HandBack, now);
-        self.settlements.add(socket.unconfirmed.take_arrived(acknowledged, now), Confirm, now);
-        self.settlements.add(socket.unconfirmed.due_for_prolongation(now), Prolong, now);
+        self.updates.add(socket.unconfirmed.take_overdue(now), Nack, now);
+        self.updates.add(socket.unconfirmed.take_arrived(acknowledged, now), Ack, now);
+        self.updates.add(socket.unconfirmed.due_for_extension(now), Extend, now);
 
         if socket.unconfirmed.awaits_only_command() {
             self.awaiting.insert(token);
@@ -105,7 +105,7 @@ impl Deliveries {
         !socket.unconfirmed.is_stalled(now)
     }
 
-    /// Handles the result for a connection that is gone, or for a request with settlements.
+    /// Handles the result for a connection that is gone, or for a request with lease updates.
     pub(in crate::resp) fn on_answers_without_connection(
         &mut self,
         token: u64,
@@ -113,8 +113,8 @@ impl Deliveries {
         now: Instant,
     ) {
         let is_executed = result.is_ok_and(|answers| !answers.iter().any(Answer::is_postponed));
-        self.settlements.on_result(token, is_executed, now);
-        self.settlements.add(receipts_in(result.unwrap_or_default()), HandBack, now);
+        self.updates.on_result(token, is_executed, now);
+        self.updates.add(receipts_in(result.unwrap_or_default()), Nack, now);
     }
 
     /// Closes a connection. For the client that happens at once, even if replies are under way.
@@ -144,15 +144,15 @@ impl Deliveries {
             // idle connection may have been dead for a long time, in which case the reply itself
             // has caused the reset. The client may or may not have read such a reply, so its lease is never confirmed.
             if was_active {
-                self.settlements.add(unconfirmed.take_arrived(wire_bytes, now), Reset, now);
+                self.updates.add(unconfirmed.take_arrived(wire_bytes, now), Reset, now);
             }
-            self.settlements.add(unconfirmed.take_beyond(0), HandBack, now);
+            self.updates.add(unconfirmed.take_beyond(0), Nack, now);
         }
-        self.settlements.add(unconfirmed.take_awaiting(), HandBack, now);
-        self.settlements.add(unconfirmed.take_beyond(written_bytes), HandBack, now);
+        self.updates.add(unconfirmed.take_awaiting(), Nack, now);
+        self.updates.add(unconfirmed.take_beyond(written_bytes), Nack, now);
 
         let mut closed = ClosedConnection { stream, wire_bytes, unconfirmed };
-        if closed.settle(&mut self.settlements, now) {
+        if closed.update(&mut self.updates, now) {
             // This fails only for a broken connection, which the next look finds.
             let _ = closed.stream.shutdown(Shutdown::Write);
             self.closed.push(closed);
@@ -160,14 +160,14 @@ impl Deliveries {
         }
     }
 
-    /// Settles the leases whose replies had `arrived` when their connection was reset. After a
+    /// Ends the leases whose replies had `arrived` when their connection was reset. After a
     /// first reset, the element returns to its key. If it has already been redelivered after a
     /// reset, the lease is confirmed.
     fn on_reset(&mut self, arrived: impl Iterator<Item = Receipt>, now: Instant) {
         for receipt in arrived {
             let follows_reset = receipt.terms().is_some_and(|terms| terms.follows_reset);
-            let settlement = if follows_reset { Confirm } else { Reset };
-            self.settlements.add(std::iter::once(receipt), settlement, now);
+            let update = if follows_reset { Ack } else { Reset };
+            self.updates.add(std::iter::once(receipt), update, now);
         }
     }
 
@@ -175,7 +175,7 @@ impl Deliveries {
     pub(in crate::resp) fn take_due(&mut self, now: Instant) -> BTreeSet<u64> {
         let mut due = BTreeSet::new();
         if self.next_look.is_some_and(|at| at <= now) {
-            self.closed.retain_mut(|closed| closed.settle(&mut self.settlements, now));
+            self.closed.retain_mut(|closed| closed.update(&mut self.updates, now));
             self.next_look = (!self.closed.is_empty()).then(|| now + LOOK_INTERVAL);
             due.append(&mut self.watched);
         }
@@ -185,31 +185,31 @@ impl Deliveries {
         due
     }
 
-    /// When the next look is due, or the next request with settlements.
+    /// When the next look is due, or the next request with lease updates.
     pub(in crate::resp) fn deadline(&self) -> Option<Instant> {
-        let deadlines = [self.next_look, self.next_look_at_awaiting, self.settlements.deadline()];
+        let deadlines = [self.next_look, self.next_look_at_awaiting, self.updates.deadline()];
         deadlines.into_iter().flatten().min()
     }
 
-    /// Whether the store knows the outcome of all deliveries to closed connections.
-    pub(in crate::resp) fn are_settled(&self) -> bool {
-        self.closed.is_empty() && self.settlements.is_empty()
+    /// Whether the store knows the outcome of all leases to closed connections.
+    pub(in crate::resp) fn are_ended(&self) -> bool {
+        self.closed.is_empty() && self.updates.is_empty()
     }
 }
 
 impl ClosedConnection {
-    /// Settles what it can. Returns whether a reply is still under way.
-    fn settle(&mut self, settlements: &mut Settlements, now: Instant) -> bool {
+    /// Ends the leases that it can. Returns whether a reply is still under way.
+    fn update(&mut self, updates: &mut LeaseUpdates, now: Instant) -> bool {
         // Check for the end of the connection before reading the acknowledged bytes. If it has
         // ended normally, the count that is read afterwards includes everything.
         let has_ended = self.stream.peer_addr().is_err();
         let acknowledged = acknowledged_bytes(&self.stream, self.wire_bytes);
-        settlements.add(self.unconfirmed.take_arrived(acknowledged, now), Confirm, now);
+        updates.add(self.unconfirmed.take_arrived(acknowledged, now), Ack, now);
 
         if has_ended || self.unconfirmed.is_stalled(now) {
             // Closing then resets the connection, so the replies cannot arrive later after all.
             let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
-            settlements.add(self.unconfirmed.take_beyond(0), HandBack, now);
+            updates.add(self.unconfirmed.take_beyond(0), Nack, now);
         }
         !self.unconfirmed.is_empty()
     }

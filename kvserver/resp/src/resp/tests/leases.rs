@@ -7,14 +7,14 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::Barrier;
 use std::time::Instant;
 
-use oarlock_keyspace::{Answer, Bytes, Receipt, Settlement};
+use oarlock_keyspace::{Answer, Bytes, LeaseUpdate, Receipt};
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::port::{Port, exchange, expect_replies, read_all};
 use super::stepped::{socket_pair, wait_until};
 use super::*;
 use crate::resp::connection::unconfirmed::{HOLD_MAX, Unconfirmed};
-use crate::resp::serving::deliveries::Deliveries;
+use crate::resp::serving::leases::Leases;
 
 /// A reply of this length does not fit into a client's receive buffer of [`RECEIVE_BYTES`].
 const LONG_BYTES: usize = 24 << 10;
@@ -40,16 +40,16 @@ fn port_with(jobs: &[&str]) -> Port {
 }
 
 fn pending(state: &TestState) -> u64 {
-    state.machine.key_counts().pending_deliveries
+    state.machine.key_counts().pending_leases
 }
 
 /// Waits until no lease is pending, and writes a log entry every millisecond meanwhile. Returns the
 /// length of the list `q`.
-fn len_when_settled(port: &Port) -> usize {
+fn len_without_leases(port: &Port) -> usize {
     let mut client = port.redis("");
     let started = Instant::now();
     while pending(&port.store.state.lock()) > 0 {
-        assert!(started.elapsed() < Duration::from_secs(4), "a delivery stays pending");
+        assert!(started.elapsed() < Duration::from_secs(4), "a lease stays pending");
         let mut state = port.store.state.lock();
         state.passed = (state.passed + Duration::from_millis(1)).min(Duration::from_secs(1));
         drop(state);
@@ -94,7 +94,7 @@ fn a_worker_in_a_loop_needs_about_one_entry_for_each_job() {
     port.wait_for(|state| pending(state) == 0);
     let entries = port.store.state.lock().index - before;
     assert!((101..150).contains(&entries), "{entries} entries");
-    assert_eq!(len_when_settled(&port), 0);
+    assert_eq!(len_without_leases(&port), 0);
 }
 
 #[virtual_time::test]
@@ -108,7 +108,7 @@ fn a_job_is_requeued_if_its_worker_disconnects_before_the_reply() {
             port.wait_for_info("connected_clients", |clients| clients == 1);
         }
         release.wait();
-        assert_eq!(len_when_settled(&port), 1, "{linger:?}");
+        assert_eq!(len_without_leases(&port), 1, "{linger:?}");
     }
 }
 
@@ -116,7 +116,7 @@ fn a_job_is_requeued_if_its_worker_disconnects_before_the_reply() {
 fn a_reply_that_is_written_but_has_not_arrived_is_not_confirmed() {
     let port = port_with(&[&"j".repeat(LONG_BYTES)]);
     drop(pop_without_reading(&port));
-    assert_eq!(len_when_settled(&port), 1);
+    assert_eq!(len_without_leases(&port), 1);
 }
 
 #[virtual_time::test]
@@ -128,16 +128,16 @@ fn a_reply_that_arrives_after_the_node_has_closed_its_side_is_confirmed() {
     assert_eq!(pending(&port.store.state.lock()), 1);
 
     assert_eq!(worker.read_to_end(&mut Vec::new()).unwrap(), LONG_BYTES + 2);
-    assert_eq!(len_when_settled(&port), 0);
+    assert_eq!(len_without_leases(&port), 0);
 }
 
 /// Fills the store's capacity for leases until only small elements fit, and leaves a large element
 /// in the list `large`. Returns the receipt of one of the large leases.
-fn fill_deliveries(port: &Port) -> Receipt {
+fn fill_leases(port: &Port) -> Receipt {
     let large = Bytes::from(vec![b'j'; 4 << 20]);
     let command = |words: Vec<Bytes>| {
         let mut batch = Batch::default();
-        batch.notes_deliveries = true;
+        batch.takes_leases = true;
         batch.push(1, false);
         let op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
         port.store.execute(vec![op, Op::Batch(batch)]).unwrap()[0].clone()
@@ -150,14 +150,14 @@ fn fill_deliveries(port: &Port) -> Receipt {
     }
     push();
 
-    let Some(Answer::Delivered(delivered)) = unconfirmed else { panic!() };
-    delivered.receipt
+    let Some(Answer::Leased(leased)) = unconfirmed else { panic!() };
+    leased.receipt
 }
 
 #[virtual_time::test]
-fn a_pop_without_room_for_its_delivery_sleeps_until_there_is_room_and_small_pops_pass() {
+fn a_pop_without_room_for_its_lease_sleeps_until_there_is_room_and_small_pops_pass() {
     let port = port_with(&["small"]);
-    let receipt = fill_deliveries(&port);
+    let receipt = fill_leases(&port);
 
     let mut worker = port.connect();
     worker.write_all(b"BLPOP large 0\r\n").unwrap();
@@ -168,16 +168,16 @@ fn a_pop_without_room_for_its_delivery_sleeps_until_there_is_room_and_small_pops
     assert_eq!(port.store.state.lock().index, before, "the worker writes no log");
     exchange(&mut other, "BLPOP q 0\r\n", "*2\r\n$1\r\nq\r\n$5\r\nsmall\r\n");
 
-    port.store.execute(vec![Op::Settle { receipt, settlement: Settlement::Confirm }]).unwrap();
+    port.store.execute(vec![Op::UpdateLease { receipt, update: LeaseUpdate::Ack }]).unwrap();
     expect_replies(&mut worker, "*2\r\n$5\r\nlarge\r\n$4194304\r\nj");
 }
 
 #[virtual_time::test]
-fn a_pop_without_room_for_its_delivery_never_times_out_with_nil() {
+fn a_pop_without_room_for_its_lease_never_times_out_with_nil() {
     const REFUSAL: &str = "-TRYAGAIN too many popped elements";
 
     let port = port_with(&["small"]);
-    let receipt = fill_deliveries(&port);
+    let receipt = fill_leases(&port);
     exchange(&mut port.connect(), "BLPOP large 0.05\r\n", REFUSAL);
 
     // Only the older worker is woken for the job.
@@ -200,7 +200,7 @@ fn a_pop_without_room_for_its_delivery_never_times_out_with_nil() {
     other.write_all(b"BLPOP jobs 0.05\r\n").unwrap();
     assert_eq!(read_all(other), "", "the workers of Sentinels exit at an error");
 
-    port.store.execute(vec![Op::Settle { receipt, settlement: Settlement::Confirm }]).unwrap();
+    port.store.execute(vec![Op::UpdateLease { receipt, update: LeaseUpdate::Ack }]).unwrap();
     expect_replies(&mut older, "*2\r\n$4\r\njobs\r\n$4194304\r\nj");
 }
 
@@ -250,7 +250,7 @@ fn a_port_that_shuts_down_keeps_the_other_connections_of_a_worker_for_a_whole_ho
 }
 
 #[virtual_time::test]
-fn a_delivery_that_has_arrived_is_confirmed_only_after_its_hold() {
+fn a_lease_that_has_arrived_is_confirmed_only_after_its_hold() {
     let port = port_with(&["job"]);
     let mut worker = port.connect();
     let asked = Instant::now();
@@ -259,11 +259,11 @@ fn a_delivery_that_has_arrived_is_confirmed_only_after_its_hold() {
     assert!(asked.elapsed() >= HOLD_MAX);
 }
 
-/// The answers to a pop that has noted a delivery.
-fn answers_with_delivery(port: &Port) -> Vec<Answer> {
+/// The answers to a pop that has noted a lease.
+fn answers_with_lease(port: &Port) -> Vec<Answer> {
     let words = vec!["LPOP".into(), "q".into()];
     let mut batch = Batch::default();
-    batch.notes_deliveries = true;
+    batch.takes_leases = true;
     batch.push(1, false);
     let pop = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
     port.store.execute(vec![pop, Op::Batch(batch)]).unwrap().to_vec()
@@ -271,7 +271,7 @@ fn answers_with_delivery(port: &Port) -> Vec<Answer> {
 
 #[virtual_time::test]
 fn a_connection_stalls_after_five_seconds_in_which_nothing_was_acknowledged() {
-    let answers = answers_with_delivery(&port_with(&["job"]));
+    let answers = answers_with_lease(&port_with(&["job"]));
     let start = Instant::now();
     let look = |unconfirmed: &mut Unconfirmed, second, acknowledged| {
         let now = start + Duration::from_secs(second);
@@ -308,7 +308,7 @@ fn a_tcp_reset_with_the_reply_unread_requeues_the_job() {
         // confirmed the lease. So check only if it did not.
         port.wait_for_info("connected_clients", |clients| clients == 1);
         if awaits_command || asked.elapsed() < HOLD_MAX {
-            assert_eq!(len_when_settled(&port), 1, "{awaits_command}");
+            assert_eq!(len_without_leases(&port), 1, "{awaits_command}");
         }
     }
 }
@@ -317,7 +317,7 @@ fn a_tcp_reset_with_the_reply_unread_requeues_the_job() {
 fn a_job_is_not_redelivered_forever_if_its_workers_always_close_with_a_tcp_reset() {
     let port = port_with(&["job"]);
     let mut runs = 0;
-    while len_when_settled(&port) > 0 {
+    while len_without_leases(&port) > 0 {
         runs += 1;
         assert!(runs <= 2, "the job runs for the third time");
         drop(worker_that_resets(&port));
@@ -331,7 +331,7 @@ fn a_job_is_not_redelivered_forever_if_its_workers_reset_before_a_delayed_tcp_ac
         let job = "j".repeat(len);
         let port = port_with(&[&job]);
         let mut runs = 0;
-        while len_when_settled(&port) > 0 {
+        while len_without_leases(&port) > 0 {
             runs += 1;
             assert!(runs <= 2, "a job of {len} bytes runs for the third time");
             let mut worker = port.connect();
@@ -362,7 +362,7 @@ fn a_tcp_reset_does_not_confirm_a_job_because_an_identical_one_was_requeued() {
         drop((0..workers).map(|_| worker_that_resets(&port)).collect::<Vec<_>>());
         port.wait_for_info("connected_clients", |clients| clients == 1);
         let is_in_time = asked.elapsed() < HOLD_MAX;
-        assert!(len_when_settled(&port) == expected || !is_in_time, "{workers} workers");
+        assert!(len_without_leases(&port) == expected || !is_in_time, "{workers} workers");
         is_in_time
     };
 
@@ -382,7 +382,7 @@ fn a_tcp_reset_requeues_a_job_although_an_identical_one_was_requeued_and_complet
         SockRef::from(&worker).set_tcp_quickack(true).unwrap();
         SockRef::from(&worker).set_linger(is_reset.then_some(Duration::ZERO)).unwrap();
         drop(worker);
-        assert_eq!(len_when_settled(&port), left);
+        assert_eq!(len_without_leases(&port), left);
     }
 }
 
@@ -394,7 +394,7 @@ fn a_tcp_reset_after_the_workers_next_command_requeues_nothing() {
         worker.write_all(b"PING\r\n").unwrap();
         worker.peek(&mut [0]).unwrap();
         drop(worker);
-        assert_eq!(len_when_settled(&port), 0);
+        assert_eq!(len_without_leases(&port), 0);
     }
 }
 
@@ -405,12 +405,12 @@ fn an_orderly_close_confirms_unless_a_command_is_awaited() {
         let mut proxy = port.connect();
         exchange(&mut proxy, "LPOP q\r\nPING\r\n", "$3\r\njob\r\n+PONG\r\n");
         drop(proxy);
-        assert_eq!(len_when_settled(&port), returned);
+        assert_eq!(len_without_leases(&port), returned);
     }
 }
 
 #[virtual_time::test]
-fn a_delivery_is_prolonged_until_its_worker_sends_a_command() {
+fn a_lease_is_extended_until_its_worker_sends_a_command() {
     let port = port_awaiting_commands(&["job"], 0);
     let mut worker = port.connect();
     exchange(&mut worker, "LPOP q\r\n", "$3\r\njob\r\n");
@@ -440,7 +440,7 @@ fn a_job_is_requeued_if_no_command_follows_within_the_timeout() {
     let mut proxy = port.connect();
     let asked = Instant::now();
     exchange(&mut proxy, "LPOP q\r\n", "$3\r\njob\r\n");
-    assert_eq!(len_when_settled(&port), 1);
+    assert_eq!(len_without_leases(&port), 1);
     assert!(asked.elapsed() >= Duration::from_secs(1));
 }
 
@@ -452,7 +452,7 @@ fn a_node_with_stale_settings_uses_the_stores_confirmation_mode() {
         let mut proxy = port.connect();
         exchange(&mut proxy, "LPOP q\r\n", "$3\r\njob\r\n");
         let _open = (timeout > 0).then_some(proxy);
-        assert_eq!(len_when_settled(&port), 1, "{timeout}");
+        assert_eq!(len_without_leases(&port), 1, "{timeout}");
     }
 }
 
@@ -460,7 +460,7 @@ fn a_node_with_stale_settings_uses_the_stores_confirmation_mode() {
 fn only_input_that_follows_the_reply_is_the_awaited_command() {
     let now = Instant::now();
     let mut unconfirmed = Unconfirmed::default();
-    unconfirmed.add(&answers_with_delivery(&port_awaiting_commands(&["job"], 0)), now);
+    unconfirmed.add(&answers_with_lease(&port_awaiting_commands(&["job"], 0)), now);
     unconfirmed.place(100, || 50);
 
     let mut confirms = |received, acknowledged| {
@@ -474,7 +474,7 @@ fn only_input_that_follows_the_reply_is_the_awaited_command() {
 
 #[virtual_time::test]
 fn an_encrypted_reply_has_arrived_once_its_whole_record_is_acknowledged() {
-    let answers = answers_with_delivery(&port_with(&["job"]));
+    let answers = answers_with_lease(&port_with(&["job"]));
     let now = Instant::now();
     let mut unconfirmed = Unconfirmed::default();
     unconfirmed.is_encrypted = true;
@@ -494,7 +494,7 @@ fn an_encrypted_reply_has_arrived_once_its_whole_record_is_acknowledged() {
 
 #[virtual_time::test]
 fn the_end_of_a_hold_confirms_nothing_after_a_reset_that_the_event_loop_has_not_seen() {
-    let answers = answers_with_delivery(&port_with(&["job"]));
+    let answers = answers_with_lease(&port_with(&["job"]));
     let now = Instant::now();
     let (worker, mut socket) = socket_pair();
     socket.unconfirmed.add(&answers, now);
@@ -505,15 +505,15 @@ fn the_end_of_a_hold_confirms_nothing_after_a_reset_that_the_event_loop_has_not_
     drop(worker);
     wait_until(|| socket.stream.peer_addr().is_err());
 
-    let mut deliveries = Deliveries::default();
-    let stays_open = deliveries.settle_connection(0, &mut socket, now + HOLD_MAX);
-    assert!(deliveries.are_settled(), "the job is not confirmed");
+    let mut leases = Leases::default();
+    let stays_open = leases.update_leases_of(0, &mut socket, now + HOLD_MAX);
+    assert!(leases.are_ended(), "the job is not confirmed");
     assert!(!stays_open && socket.unconfirmed.is_reset() && socket.unconfirmed.is_held());
 }
 
 #[virtual_time::test]
-fn each_delivery_has_its_own_hold_which_no_earlier_input_ends() {
-    let answers = answers_with_delivery(&port_with(&["job"]));
+fn each_lease_has_its_own_hold_which_no_earlier_input_ends() {
+    let answers = answers_with_lease(&port_with(&["job"]));
     let start = Instant::now();
     let mut unconfirmed = Unconfirmed::default();
     for (end, popped_at) in [(100, start), (200, start + HOLD_MAX / 2)] {
@@ -539,13 +539,13 @@ fn quit_confirms_a_job_although_a_reset_follows() {
         SockRef::from(&worker).set_linger(Some(Duration::ZERO)).unwrap();
         exchange(&mut worker, "QUIT\r\n", "+OK\r\n");
         assert_eq!(read_all(worker), "");
-        assert_eq!(len_when_settled(&port), 0);
+        assert_eq!(len_without_leases(&port), 0);
     }
 }
 
 #[virtual_time::test]
 fn a_long_pipeline_of_pops_is_confirmed_as_it_is_read() {
-    let answers = answers_with_delivery(&port_with(&["job"]));
+    let answers = answers_with_lease(&port_with(&["job"]));
     let now = Instant::now();
     let mut unconfirmed = Unconfirmed::default();
     (0..1000).for_each(|_| unconfirmed.add(&answers, now));

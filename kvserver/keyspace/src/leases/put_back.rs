@@ -20,8 +20,8 @@ const BYTES_PER_ELEMENT: usize = 4096;
 impl Keyspace {
     /// Returns about `limit` elements of expired leases to the keys from which they were popped, as part of the log
     /// entry at `index`. The result is the number of elements that were put back.
-    pub fn return_deliveries(&mut self, index: u64, limit: usize) -> usize {
-        let mut overdue = self.overdue_deliveries();
+    pub fn return_expired_leases(&mut self, index: u64, limit: usize) -> usize {
+        let mut overdue = self.overdue_leases();
         let mut returned = 0;
         let mut work = 0;
         while work < limit
@@ -31,7 +31,7 @@ impl Keyspace {
             let (source, elements) = Source::decode(&value);
             let (mark, _) = split_mark(&value);
             work += elements.len() + value.len() / BYTES_PER_ELEMENT;
-            self.write_delivery(&key, None);
+            self.write_lease(&key, None);
 
             // The size limits may have been lowered since the pop, so the elements are put back with an unlimited
             // budget. Only a key of the wrong type may prevent their return.

@@ -1,17 +1,17 @@
 //! Records the lease for the elements that a pop has taken, and drops leases when a database is flushed.
 
 use super::pending::CONFIRM_WITHIN_MILLIS;
-use super::record::{DeliveryRecording, Origin, Source, keys_of};
+use super::record::{LeaseRecording, Origin, Source, keys_of};
 use crate::clock::unix_time_in;
 use crate::database::Database;
-use crate::key::{DELIVERIES, Kind, Value, key_slot};
+use crate::key::{Kind, LEASES, Value, key_slot};
 use crate::level::costs::Work;
 use crate::operation::{Expiry, OpError, Receipt, Terms};
 
 impl Database<'_> {
     /// Whether the current command must record a lease if it pops.
-    pub(crate) fn wants_delivery(&self) -> bool {
-        self.delivery_recording == DeliveryRecording::Wanted
+    pub(crate) fn wants_lease(&self) -> bool {
+        self.lease_recording == LeaseRecording::Wanted
     }
 
     /// Records a lease on `elements` from `key`, if the current command must record one.
@@ -26,7 +26,7 @@ impl Database<'_> {
         elements: impl Iterator<Item = impl AsRef<[u8]>>,
         follows_reset: bool,
     ) {
-        if !self.wants_delivery() {
+        if !self.wants_lease() {
             return;
         }
         let now = self.clock.millis();
@@ -38,7 +38,7 @@ impl Database<'_> {
         let first = self.keyspace().last_collection_number + 1;
         let records = values.len() as u32;
         let mut receipt = Receipt::new(self.db, key_slot(key), first, records);
-        if self.rules().has_delivery_terms {
+        if self.rules().has_lease_terms {
             let confirmation = self.keyspace().settings().confirmation();
             receipt = receipt.with_terms(Terms { confirmation, follows_reset });
         }
@@ -47,30 +47,30 @@ impl Database<'_> {
         for (key, value) in keys_of(receipt).zip(values) {
             self.budget.count(Work::Write { len: value.len() });
             let value = Value::new(Kind::String, value, Some(now + CONFIRM_WITHIN_MILLIS));
-            self.keyspace_mut().write_delivery(&key, Some(value));
+            self.keyspace_mut().write_lease(&key, Some(value));
         }
-        self.delivery_recording = DeliveryRecording::Done(receipt);
+        self.lease_recording = LeaseRecording::Done(receipt);
     }
 
     /// Drops the leases on elements that were popped from the selected database, so that no element returns to its
     /// queue after a flush.
-    pub(crate) fn drop_deliveries(&mut self) -> Result<(), OpError> {
-        let pending = self.keyspace().pending_deliveries().records as usize;
+    pub(crate) fn drop_leases(&mut self) -> Result<(), OpError> {
+        let pending = self.keyspace().pending_leases().records as usize;
         if pending == 0 {
             return Ok(());
         }
         self.budget.charge(Work::Swap { keys: pending, len: 0 })?;
 
-        for key in self.keyspace().deliveries_of(self.db) {
-            self.keyspace_mut().write_delivery(&key, None);
+        for key in self.keyspace().leases_of(self.db) {
+            self.keyspace_mut().write_lease(&key, None);
         }
         Ok(())
     }
 
-    /// Drops the deliveries from all databases.
-    pub(crate) fn drop_all_deliveries(&mut self) {
-        if self.keyspace().pending_deliveries().records > 0 {
-            self.keyspace_mut().tree.clear(DELIVERIES);
+    /// Drops the leases from all databases.
+    pub(crate) fn drop_all_leases(&mut self) {
+        if self.keyspace().pending_leases().records > 0 {
+            self.keyspace_mut().tree.clear(LEASES);
         }
     }
 }

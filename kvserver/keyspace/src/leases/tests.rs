@@ -1,4 +1,4 @@
-//! Tests of leases (*deliveries*), from the pop until they are acknowledged or their elements are requeued. A number in
+//! Tests of leases, from the pop until they are acknowledged or their elements are requeued. A number in
 //! a dialogue advances the clock by that many milliseconds.
 
 use std::time::Duration;
@@ -9,9 +9,10 @@ use crate::commands::Scope;
 use crate::commands::waiting::row::Probe;
 use crate::execute::{execute, scope_of};
 use crate::key::key_slot;
-use crate::operation::Settlement::{Confirm, HandBack, Prolong, Reset};
+use crate::operation::LeaseUpdate::{Ack, Extend, Nack, Reset};
 use crate::operation::{
-    Answer, Batch, Confirmation, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, Op, OpError, Receipt, Settlement,
+    Answer, Batch, Confirmation, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, LeaseUpdate, Op, OpError,
+    Receipt,
 };
 
 impl TestStore {
@@ -23,8 +24,8 @@ impl TestStore {
     /// Executes a batch as the front end sends it, with each operation from a different client.
     fn batch(&mut self, mut ops: Vec<Op>, is_transaction: bool) -> Vec<Answer> {
         let mut batch = Batch::default();
-        batch.notes_deliveries = true;
-        batch.takes_turn = true;
+        batch.takes_leases = true;
+        batch.takes_slow_slot = true;
         for _ in &ops {
             batch.push(1, is_transaction);
         }
@@ -39,17 +40,17 @@ impl TestStore {
     #[track_caller]
     fn pop(&mut self, line: &str) -> Receipt {
         match self.try_pop(line) {
-            Answer::Delivered(delivered) => delivered.receipt,
-            other => panic!("{line} has recorded no delivery: {other:?}"),
+            Answer::Leased(leased) => leased.receipt,
+            other => panic!("{line} has recorded no lease: {other:?}"),
         }
     }
 
-    fn settle(&mut self, receipt: Receipt, settlement: Settlement) -> bool {
-        self.batch(vec![Op::Settle { receipt, settlement }], false) == [Answer::Integer(1)]
+    fn update_lease(&mut self, receipt: Receipt, update: LeaseUpdate) -> bool {
+        self.batch(vec![Op::UpdateLease { receipt, update }], false) == [Answer::Integer(1)]
     }
 
     fn pending(&self) -> u64 {
-        self.keyspace.pending_deliveries().records
+        self.keyspace.pending_leases().records
     }
 }
 
@@ -60,17 +61,17 @@ fn store_with(dialogue: &str) -> TestStore {
 }
 
 #[test]
-fn a_confirmed_delivery_is_never_requeued_and_leaves_no_deadline() {
+fn a_acked_lease_is_never_requeued_and_leaves_no_deadline() {
     let mut store = store_with("RPUSH q a b; 1");
-    let Answer::Delivered(delivered) = store.try_pop("BLPOP none q 0") else { panic!() };
-    assert_eq!(&*delivered.reply, b"*2\r\n$1\r\nq\r\n$1\r\na\r\n");
+    let Answer::Leased(leased) = store.try_pop("BLPOP none q 0") else { panic!() };
+    assert_eq!(&*leased.reply, b"*2\r\n$1\r\nq\r\n$1\r\na\r\n");
     assert_eq!(store.keyspace.timing().next_deadline, Some(10_001));
 
-    let confirmation = Op::Settle { receipt: delivered.receipt, settlement: Confirm };
+    let confirmation = Op::UpdateLease { receipt: leased.receipt, update: Ack };
     assert_eq!(scope_of(&confirmation), Ok(Scope::Slot(key_slot(b"q"))));
-    assert!(store.settle(delivered.receipt, Confirm));
-    assert!(!store.settle(delivered.receipt, Confirm));
-    assert!(!store.settle(delivered.receipt, HandBack));
+    assert!(store.update_lease(leased.receipt, Ack));
+    assert!(!store.update_lease(leased.receipt, Ack));
+    assert!(!store.update_lease(leased.receipt, Nack));
     assert_eq!(store.keyspace.timing().next_deadline, None);
     store.check("20000; LRANGE q 0 -1 => *1 $1 b");
 }
@@ -87,43 +88,43 @@ fn unconfirmed_elements_are_requeued_in_their_original_order_after_ten_seconds()
 
     store.check("9940; LRANGE q 0 -1 => *1 $1 d");
     store.check("1; LRANGE q 0 -1 => *7 $1 a $1 b $1 c $1 d $1 e $1 f $1 g");
-    assert!(!store.settle(first, Confirm));
+    assert!(!store.update_lease(first, Ack));
     assert_eq!(store.pending(), 0);
 }
 
 #[test]
-fn a_nack_requeues_only_its_own_delivery_at_the_next_tick() {
+fn a_nack_requeues_only_its_own_lease_at_the_next_tick() {
     let mut store = store_with("RPUSH q a b; CONFIG SET notify-keyspace-events Kl; 1");
     let first = store.pop("BLPOP q 0");
     store.pop("BLPOP q 0");
     store.messages();
 
-    assert!(store.settle(first, HandBack));
+    assert!(store.update_lease(first, Nack));
     assert_eq!(store.keyspace.timing().next_deadline, Some(0));
     store.check("1; LRANGE q 0 -1 => *1 $1 a");
     assert_eq!(store.messages(), ["__keyspace@0__:q lpush"]);
 }
 
 #[test]
-fn extending_a_delivery_gives_it_ten_more_seconds_unless_it_was_nacked() {
+fn extending_a_lease_gives_it_ten_more_seconds_unless_it_was_nacked() {
     let mut store = store_with("RPUSH q a b");
     let [kept, handed_back] = ["BLPOP q 0"; 2].map(|line| store.pop(line));
     for _ in 0..3 {
         store.check("8000; LLEN q => :0");
-        assert!(store.settle(kept, Prolong) && store.settle(handed_back, Prolong));
+        assert!(store.update_lease(kept, Extend) && store.update_lease(handed_back, Extend));
     }
     store.restart();
 
-    assert!(store.settle(handed_back, HandBack));
-    store.settle(handed_back, Prolong);
+    assert!(store.update_lease(handed_back, Nack));
+    store.update_lease(handed_back, Extend);
     store.check("1; LRANGE q 0 -1 => *1 $1 b");
     store.check("9999; LLEN q => :1");
     store.check("1; LRANGE q 0 -1 => *2 $1 a $1 b");
-    assert!(!store.settle(kept, Prolong));
+    assert!(!store.update_lease(kept, Extend));
 }
 
 #[test]
-fn a_receipt_carries_the_confirm_pops_setting_and_settles_only_its_own_delivery() {
+fn a_receipt_carries_the_confirm_pops_setting_and_updates_only_its_own_lease() {
     let mut store = store_with("RPUSH q a b c d");
     let within =
         |seconds| Confirmation::NextCommand { timeout: Some(Duration::from_secs(seconds)) };
@@ -141,7 +142,7 @@ fn a_receipt_carries_the_confirm_pops_setting_and_settles_only_its_own_delivery(
     });
 
     for (receipt, left) in receipts.into_iter().zip([3, 2, 1, 0]) {
-        assert!(store.settle(receipt, Confirm));
+        assert!(store.update_lease(receipt, Ack));
         assert_eq!(store.pending(), left);
     }
 }
@@ -176,7 +177,7 @@ fn only_a_job_requeued_after_a_connection_reset_is_flagged_in_its_next_receipt()
         let mut store = store_with("RPUSH q job job job job job; ZADD z 1 job 2 other");
         let first = store.pop(pop);
         assert!(!follows_reset(first));
-        assert!(store.settle(first, Reset) && store.settle(first, Reset));
+        assert!(store.update_lease(first, Reset) && store.update_lease(first, Reset));
         store.check(&format!("1; {between}"));
         store.restart();
 
@@ -190,8 +191,8 @@ fn a_pop_of_many_elements_is_flagged_after_a_connection_reset_but_not_after_a_na
     let mut store = TestStore::new();
     store.call(["RPUSH".into(), "q".into()].into_iter().chain((0..3000).map(|it| it.to_string())));
     let mut receipt = store.pop("BLMPOP 0 1 q LEFT COUNT 2900");
-    for (settlement, expected) in [(HandBack, false), (Reset, true)] {
-        assert!(store.settle(receipt, settlement));
+    for (update, expected) in [(Nack, false), (Reset, true)] {
+        assert!(store.update_lease(receipt, update));
         store.check("1; 1; 1; 1; 1; LLEN q => :3000");
         receipt = store.pop("BLMPOP 0 1 q LEFT COUNT 2900");
         assert_eq!(follows_reset(receipt), expected);
@@ -209,14 +210,14 @@ fn a_member_returns_with_its_score_unless_it_was_added_again() {
 }
 
 #[test]
-fn redeliver_pops_selects_which_pops_record_a_delivery() {
+fn redeliver_pops_selects_which_pops_record_a_lease() {
     let mut store = store_with("RPUSH q 1 2 3 4 5 6 7 8 9 10 11 12");
     for (setting, expected) in
         [("blocking", [true, false]), ("all", [true; 2]), ("none", [false; 2])]
     {
         store.check(&format!("CONFIG SET redeliver-pops {setting} => +OK"));
         let answers = ["BRPOP q 0", "RPOP q"].map(|line| store.try_pop(line));
-        assert_eq!(answers.map(|it| matches!(it, Answer::Delivered(_))), expected, "{setting}");
+        assert_eq!(answers.map(|it| matches!(it, Answer::Leased(_))), expected, "{setting}");
     }
 
     store.check("CONFIG SET redeliver-pops all");
@@ -263,7 +264,7 @@ fn a_key_recreated_by_a_requeue_gets_the_ttl_that_it_had_at_the_pop() {
 }
 
 #[test]
-fn a_flush_drops_the_deliveries_of_its_databases() {
+fn a_flush_drops_the_leases_of_its_databases() {
     let mut store = TestStore::new();
     for db in [2, 1] {
         store.db = db;
@@ -291,7 +292,7 @@ fn a_pop_of_many_elements_is_requeued_in_order_over_several_log_entries() {
     assert_eq!(store.send("LRANGE q 0 -1"), before);
 
     let receipt = store.pop("BLMPOP 0 1 q LEFT COUNT 3000");
-    assert!(store.settle(receipt, Confirm));
+    assert!(store.update_lease(receipt, Ack));
     assert_eq!(store.pending(), 0);
 }
 
@@ -306,7 +307,7 @@ fn the_longest_element_of_the_longest_key_survives_a_restart() {
 }
 
 #[test]
-fn too_many_pending_deliveries_make_the_store_refuse_pops_but_not_confirmations() {
+fn too_many_pending_leases_make_the_store_refuse_pops_but_not_confirmations() {
     let element = "e".repeat(4 << 20);
     let mut store = TestStore::new();
     let mut receipts = Vec::new();
@@ -327,22 +328,22 @@ fn too_many_pending_deliveries_make_the_store_refuse_pops_but_not_confirmations(
 
     // The replies to the first two reads end the batch.
     let mut ops = vec![store.command(["LINDEX", "q", "0"]); 3];
-    ops.push(Op::Settle { receipt: receipts[0], settlement: Confirm });
+    ops.push(Op::UpdateLease { receipt: receipts[0], update: Ack });
     let answers = store.batch(ops, false);
     assert!(answers[2..] == [Answer::Error(OpError::Deferred), Answer::Integer(1)]);
     store.pop("BLPOP q 0");
 }
 
 #[test]
-fn a_stall_restarts_the_timeout_of_pending_deliveries_but_does_not_delay_a_nack() {
+fn a_stall_restarts_the_timeout_of_pending_leases_but_does_not_delay_a_nack() {
     let mut store = TestStore::new();
     store.check("RPUSH q pending handed");
     store.pop("BLPOP q 0");
     let handed = store.pop("BLPOP q 0");
 
     store.keyspace.clock.micros += 60_000_000;
-    store.keyspace.prolong_deliveries();
+    store.keyspace.extend_leases();
     store.restart();
-    store.settle(handed, HandBack);
+    store.update_lease(handed, Nack);
     store.check("1; LRANGE q 0 -1 => *1 $6 handed\n9000; LLEN q => :1\n2000; LLEN q => :2");
 }

@@ -1,4 +1,4 @@
-//! The records of deliveries.
+//! The records of leases.
 //!
 //! ```text
 //! position:  6 bits 18, 14 bits slot, 44 bits of the number
@@ -19,7 +19,7 @@ use std::iter;
 
 use crate::collection::ResetMark;
 use crate::encoding::{put_varint, take_varint};
-use crate::key::{DELIVERIES, Key, slot_begin};
+use crate::key::{Key, LEASES, slot_begin};
 use crate::operation::Receipt;
 
 /// Elements are added to a record as long as their total size stays within this many bytes.
@@ -32,9 +32,9 @@ const NUMBER_MASK: u64 = (1 << 44) - 1;
 /// this number.
 const MARK_TAG: u8 = 3;
 
-/// Whether the current command must record a lease (*delivery*), or has recorded one.
+/// Whether the current command must record a lease, or has recorded one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum DeliveryRecording {
+pub(crate) enum LeaseRecording {
     #[default]
     Off,
     /// The command must record a lease if it pops.
@@ -42,7 +42,7 @@ pub(crate) enum DeliveryRecording {
     Done(Receipt),
 }
 
-/// Where the elements of a delivery came from.
+/// Where the elements of a lease came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     ListHead = 0,
@@ -125,7 +125,7 @@ fn take_item<'a>(value: &mut &'a [u8]) -> &'a [u8] {
 pub(super) fn keys_of(receipt: Receipt) -> impl Iterator<Item = Key> {
     let numbers = (receipt.first..=u64::MAX).take(receipt.records() as usize);
     numbers.map(move |number| {
-        let position = slot_begin(DELIVERIES, receipt.slot()) | (number & NUMBER_MASK);
+        let position = slot_begin(LEASES, receipt.slot()) | (number & NUMBER_MASK);
         let mut bytes = [receipt.db; 9];
         bytes[1..].copy_from_slice(&number.to_be_bytes());
         Key::at(position, (&bytes).into())

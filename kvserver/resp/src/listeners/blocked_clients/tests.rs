@@ -31,7 +31,7 @@ enum Stage {
 }
 
 struct Worker {
-    id: WaiterId,
+    id: BlockedClientId,
     keys: Vec<usize>,
     stage: Stage,
 }
@@ -39,7 +39,7 @@ struct Worker {
 /// Each worker's wake-up handle is its number.
 #[derive(Default)]
 struct Model {
-    waiters: Waiters<usize>,
+    blocked_clients: BlockedClients<usize>,
     workers: BTreeMap<usize, Worker>,
     rung: BTreeSet<usize>,
     /// The lengths of the lists at the leader.
@@ -57,12 +57,16 @@ impl Model {
     fn apply(&mut self) {
         let Some((key, len)) = self.unapplied.pop_front() else { return };
         let position = blpop(&[key]).keys().next().unwrap().position();
-        self.waiters.on_write(position, |_| elements(len), |bell| _ = self.rung.insert(*bell));
+        self.blocked_clients.on_write(
+            position,
+            |_| elements(len),
+            |bell| _ = self.rung.insert(*bell),
+        );
     }
 
     fn leave(&mut self, number: usize, has_taken: bool) {
         let id = self.workers.remove(&number).unwrap().id;
-        self.waiters.leave(id, has_taken, |bell| _ = self.rung.insert(*bell));
+        self.blocked_clients.leave(id, has_taken, |bell| _ = self.rung.insert(*bell));
         self.rung.remove(&number);
     }
 
@@ -77,10 +81,12 @@ impl Model {
                 self.write(key, self.lens[key] - 1);
                 Stage::Took
             }
-            (Stage::FoundNothing, _) => after(self.waiters.on_nothing(id)),
-            (Stage::FoundReady, _) => after(self.waiters.on_ready(id)),
+            (Stage::FoundNothing, _) => after(self.blocked_clients.on_nothing(id)),
+            (Stage::FoundReady, _) => after(self.blocked_clients.on_ready(id)),
             (Stage::Took, _) => return self.leave(number, true),
-            (Stage::Asleep, _) if self.rung.remove(&number) => after(self.waiters.take_call(id)),
+            (Stage::Asleep, _) if self.rung.remove(&number) => {
+                after(self.blocked_clients.take_call(id))
+            }
             (Stage::Asleep, _) => Stage::Asleep,
         };
         self.workers.get_mut(&number).unwrap().stage = next;
@@ -93,7 +99,7 @@ impl Model {
 }
 
 #[test]
-fn no_waiter_sleeps_while_its_key_has_elements() {
+fn no_blocked_client_sleeps_while_its_key_has_elements() {
     for seed in 0..3000 {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut model = Model::default();
@@ -106,7 +112,8 @@ fn no_waiter_sleeps_while_its_key_has_elements() {
                 (2 | 3, _) => model.apply(),
                 (4 | 5, _) => {
                     let keys = [key, 1 - key][..random.usize(1..3)].to_vec();
-                    let (id, attempt) = model.waiters.join(&blpop(&keys), random.bool(), number);
+                    let (id, attempt) =
+                        model.blocked_clients.join(&blpop(&keys), random.bool(), number);
                     model.workers.insert(number, Worker { id, keys, stage: Stage::Sent(attempt) });
                 }
                 (6, Some(worker)) => model.leave(worker, false),
@@ -127,14 +134,14 @@ fn no_waiter_sleeps_while_its_key_has_elements() {
 }
 
 #[test]
-fn a_new_waiter_only_probes_after_the_node_has_missed_writes() {
+fn a_new_blocked_client_only_probes_after_the_node_has_missed_writes() {
     let call = blpop(&[0]);
-    let mut waiters = Waiters::default();
-    waiters.join(&call, false, ());
-    waiters.on_write(call.keys().next().unwrap().position(), |_| elements(5), |()| {});
-    assert_eq!(waiters.join(&call, false, ()).1, Attempt::Take);
+    let mut blocked_clients = BlockedClients::default();
+    blocked_clients.join(&call, false, ());
+    blocked_clients.on_write(call.keys().next().unwrap().position(), |_| elements(5), |()| {});
+    assert_eq!(blocked_clients.join(&call, false, ()).1, Attempt::Take);
 
     // A snapshot may have skipped the pops of all five elements.
-    waiters.call_all(|()| {});
-    assert_eq!(waiters.join(&call, false, ()).1, Attempt::Probe);
+    blocked_clients.call_all(|()| {});
+    assert_eq!(blocked_clients.join(&call, false, ()).1, Attempt::Probe);
 }

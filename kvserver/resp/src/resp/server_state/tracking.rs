@@ -1,4 +1,4 @@
-//! A *tracker* is a client with `CLIENT TRACKING`. This file decides which of its reads are tracked.
+//! A *tracking client* is a client with `CLIENT TRACKING`. This file decides which of its reads are tracked.
 
 use std::mem;
 
@@ -26,7 +26,7 @@ pub(in crate::resp) enum Mode {
 
 /// How a client tracks, as the client list shows it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::resp) struct Tracking {
+pub(in crate::resp) struct TrackingStatus {
     pub(in crate::resp) mode: Mode,
     pub(in crate::resp) skips_own_writes: bool,
     /// The id of the client that gets the invalidations in place of this one.
@@ -43,8 +43,8 @@ struct Uses {
     may_write_any_key: bool,
 }
 
-pub(in crate::resp) struct Tracker {
-    pub(in crate::resp) tracking: Tracking,
+pub(in crate::resp) struct Tracking {
+    pub(in crate::resp) status: TrackingStatus,
     pub(in crate::resp) cache: Cache,
     /// Whether `CLIENT CACHING` holds for the next command or transaction.
     pub(in crate::resp) has_opted: bool,
@@ -58,10 +58,10 @@ pub(in crate::resp) struct Tracker {
     pipeline: Uses,
 }
 
-impl Tracker {
+impl Tracking {
     pub(in crate::resp) fn new(cache: Cache) -> Self {
         Self {
-            tracking: Tracking::default(),
+            status: TrackingStatus::default(),
             cache,
             has_opted: false,
             needs_fence: false,
@@ -80,7 +80,7 @@ impl Tracker {
     }
 
     fn tracks_next(&self) -> bool {
-        match self.tracking.mode {
+        match self.status.mode {
             Mode::Reads => true,
             Mode::OptIn => self.has_opted,
             Mode::OptOut => !self.has_opted,
@@ -109,7 +109,7 @@ impl Tracker {
             "exec" | "discard" => false,
             // Inside a transaction, `CLIENT CACHING` is executed only after the transaction's reads
             // have been sent. So apply its effect now, while it is being queued.
-            "client|caching" if is_in_transaction => self.tracking.mode == Mode::OptIn,
+            "client|caching" if is_in_transaction => self.status.mode == Mode::OptIn,
             name => {
                 self.has_opted
                     && (is_in_transaction || name == "multi" || name.starts_with("client|"))
@@ -157,11 +157,11 @@ impl Tracker {
             self.has_read = true;
         }
 
-        let may_cache = self.has_read || self.tracking.mode == Mode::Broadcast;
+        let may_cache = self.has_read || self.status.mode == Mode::Broadcast;
         self.needs_fence = may_cache && uses.may_write_any_key;
     }
 
-    /// About how much memory the tracker takes, without its keys in the node's table.
+    /// About how much memory the tracking client takes, without its keys in the node's table.
     pub(in crate::resp) fn kept_bytes(&self) -> usize {
         let prefix_total: usize =
             self.cache.prefixes().iter().map(|it| PREFIX_BYTES + 2 * it.len()).sum();

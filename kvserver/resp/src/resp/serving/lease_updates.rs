@@ -1,20 +1,20 @@
-//! Sends the outcomes of [leases](super::deliveries) to the store: confirmed, handed back, or prolonged.
+//! Sends the outcomes of [leases](super::leases) to the store: confirmed, handed back, or extended.
 //!
-//! These *settlements* join the next write request for their group, so a worker that pops in a loop needs only one log
+//! These *lease updates* join the next write request for their group, so a worker that pops in a loop needs only one log
 //! entry for each job. If there is no such request within 20 ms, they are sent in a request of their own.
 //!
-//! A settlement is idempotent, so those of a failed request are sent again. The repeated
-//! settlements are not batched with commands, because their Raft group may be down, and that must
+//! A lease update is idempotent, so those of a failed request are sent again. The repeated
+//! lease updates are not batched with commands, because their Raft group may be down, and that must
 //! not make the commands for other groups fail.
 //!
-//! No request has settlements for several groups. A slow group would delay such a request, and the other groups would
+//! No request has lease updates for several groups. A slow group would delay such a request, and the other groups would
 //! return their elements meanwhile.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::ClientFlags;
-use oarlock_keyspace::{ANSWER_ITEM_BYTES, Op, Receipt, Settlement};
+use oarlock_keyspace::{ANSWER_ITEM_BYTES, LeaseUpdate, Op, Receipt};
 
 use crate::resp::batch::Batches;
 use crate::resp::batch::closed_loop::Forecast;
@@ -23,22 +23,22 @@ use crate::resp::pipeline::{COMMANDS_MAX, Sharing, StoreRequest};
 use crate::resp::server_state::RETRY_PAUSE;
 use crate::resp::{Destination, Store};
 
-/// How long a settlement waits for a request that it can join.
+/// How long a lease update waits for a request that it can join.
 const WAIT_MAX: Duration = Duration::from_millis(20);
 
-/// A settlement is not sent again after this time, since the store has returned its elements by then.
+/// A lease update is not sent again after this time, since the store has returned its elements by then.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// Each request with settlements has a token, like a connection. These tokens begin here.
+/// Each request with lease updates has a token, like a connection. These tokens begin here.
 const FIRST_TOKEN: u64 = 1 << 63;
 
-/// The settlements that the store has not answered yet.
+/// The lease updates that the store has not answered yet.
 #[derive(Default)]
-pub(in crate::resp) struct Settlements {
+pub(in crate::resp) struct LeaseUpdates {
     new: Queue,
     /// The new ones, once it is known whose writes they can join.
     by_group: BTreeMap<Destination, Queue>,
-    /// The settlements whose request has failed.
+    /// The lease updates whose request has failed.
     failed: Queue,
     /// By the tokens of their requests.
     in_flight: HashMap<u64, Vec<Pending>>,
@@ -55,13 +55,13 @@ struct Queue {
 #[derive(Clone, Copy)]
 struct Pending {
     receipt: Receipt,
-    settlement: Settlement,
+    update: LeaseUpdate,
     since: Instant,
 }
 
 impl Pending {
     fn to_op(self) -> Op {
-        Op::Settle { receipt: self.receipt, settlement: self.settlement }
+        Op::UpdateLease { receipt: self.receipt, update: self.update }
     }
 }
 
@@ -82,18 +82,18 @@ impl Queue {
     }
 }
 
-impl Settlements {
+impl LeaseUpdates {
     pub(super) fn add(
         &mut self,
         receipts: impl Iterator<Item = Receipt>,
-        settlement: Settlement,
+        update: LeaseUpdate,
         now: Instant,
     ) {
-        let pending = receipts.map(|receipt| Pending { receipt, settlement, since: now });
+        let pending = receipts.map(|receipt| Pending { receipt, update, since: now });
         self.new.extend(pending, now + WAIT_MAX);
     }
 
-    /// Passes the settlements that are due, or that can join a write, to `batches`.
+    /// Passes the lease updates that are due, or that can join a write, to `batches`.
     pub(in crate::resp) fn send(&mut self, batches: &mut Batches, now: Instant) {
         for pending in self.new.take_due(now, true) {
             let group = batches.store.destination_of(&[pending.to_op()]);
@@ -156,11 +156,11 @@ fn split_by_group(all: Vec<Pending>, store: &dyn Store) -> BTreeMap<Destination,
     groups
 }
 
-fn request_for(settlements: &[Pending], sharing: Sharing) -> StoreRequest {
+fn request_for(updates: &[Pending], sharing: Sharing) -> StoreRequest {
     StoreRequest {
-        ops: settlements.iter().map(|pending| pending.to_op()).collect(),
-        bytes: settlements.len() * size_of::<Op>(),
-        answer_bytes_max: settlements.len() * ANSWER_ITEM_BYTES,
+        ops: updates.iter().map(|pending| pending.to_op()).collect(),
+        bytes: updates.len() * size_of::<Op>(),
+        answer_bytes_max: updates.len() * ANSWER_ITEM_BYTES,
         sharing,
         transactions: Positions::default(),
         caller: None,
@@ -195,7 +195,8 @@ mod tests {
         fn execute_batch(&self, _: BatchRequest, _: BatchDone) {}
 
         fn destination_of(&self, ops: &[Op]) -> Destination {
-            let is_first = matches!(ops, [Op::Settle { receipt, .. }] if *receipt == receipt_in(0));
+            let is_first =
+                matches!(ops, [Op::UpdateLease { receipt, .. }] if *receipt == receipt_in(0));
             Destination::Group(if is_first { 1 } else { 2 })
         }
 
@@ -209,11 +210,11 @@ mod tests {
         let events = Arc::new(EventQueue::new(Poller::new().unwrap()));
         let mut batches = Batches::new(Arc::new(TwoGroups), events);
         let now = Instant::now();
-        let mut settlements = Settlements::default();
-        settlements.add([1, 0, 2].map(receipt_in).into_iter(), Settlement::Prolong, now);
-        settlements.send(&mut batches, now + WAIT_MAX);
+        let mut updates = LeaseUpdates::default();
+        updates.add([1, 0, 2].map(receipt_in).into_iter(), LeaseUpdate::Extend, now);
+        updates.send(&mut batches, now + WAIT_MAX);
 
-        let mut sizes: Vec<_> = settlements.in_flight.values().map(Vec::len).collect();
+        let mut sizes: Vec<_> = updates.in_flight.values().map(Vec::len).collect();
         sizes.sort_unstable();
         assert_eq!(sizes, [1, 2]);
     }
