@@ -48,9 +48,9 @@ fn wait_until_restorable(backup_dir: &str) {
     wait_for("the present can be restored", || {
         let list: serde_json::Value =
             serde_json::from_slice(&run(&["backup", "list", backup_dir, "--json"]).stdout).ok()?;
-        let end = SystemTime::from(
-            list["spans"].as_array()?.last()?["to"].as_str()?.parse::<jiff::Timestamp>().unwrap(),
-        );
+        let end: jiff::Timestamp =
+            list["spans"].as_array()?.last()?["to"].as_str()?.parse().unwrap();
+        let end = SystemTime::try_from(end).unwrap();
         (end > now).then_some(())
     });
 }
@@ -462,9 +462,8 @@ fn a_refused_group_removal_does_not_extend_the_restorable_time_range() {
 
     let list = run(&["backup", "list", &backup_dir, "--json"]).stdout;
     let list: serde_json::Value = serde_json::from_slice(&list).unwrap();
-    let end = SystemTime::from(
-        list["spans"][0]["to"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap(),
-    );
+    let end: jiff::Timestamp = list["spans"][0]["to"].as_str().unwrap().parse().unwrap();
+    let end = SystemTime::try_from(end).unwrap();
     assert!(end <= short_end, "{list}");
 }
 
