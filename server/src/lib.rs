@@ -47,8 +47,6 @@ mod reports;
 mod server;
 #[doc(hidden)]
 pub mod text;
-#[doc(hidden)]
-pub mod time;
 mod tls;
 mod unix_socket;
 

@@ -20,8 +20,8 @@ use oarlock_rpc::Denial;
 use oarlock_rpc::tcp::{Identity, TcpEnd};
 use oarlock_server::Member;
 use oarlock_server::NODE_BYTES_MIN;
-use oarlock_server::admin::messages;
-use oarlock_server::admin::messages::ClusterStatus;
+use oarlock_shards::admin::messages;
+use oarlock_shards::admin::messages::ClusterStatus;
 use oarlock_shards::node::REPLICAS_MAX;
 
 use super::group;

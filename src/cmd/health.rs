@@ -16,7 +16,8 @@ use oarlock_rpc::Denial;
 use oarlock_rpc::tcp::TlsFiles;
 use oarlock_server::health::assessment::{Health, State};
 use oarlock_server::health::calls::{HEALTH_TIMEOUT, ask_health, ask_stop_turn};
-use oarlock_server::health::finding::{listed, name_of};
+use oarlock_server::health::finding::name_of;
+use oarlock_sync::display::listed;
 
 use crate::cmd::shared::no_answer::no_answer;
 

@@ -12,8 +12,8 @@ use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode};
 use oarlock_cli::output::{json, remark, say, write};
 use oarlock_cli::table::aligned;
 use oarlock_kvserver::NodeRole;
-use oarlock_server::admin::messages::{ClusterStatus, MemberReport, ask_status};
 use oarlock_server::health;
+use oarlock_shards::admin::messages::{ClusterStatus, MemberReport, ask_status};
 
 use self::groups::Groups;
 use self::levels::Levels;
@@ -154,7 +154,7 @@ mod tests {
     use oarlock_kvserver::{Level, LevelReport};
     use oarlock_kvserver::{MemberRole, NodeStatus};
     use oarlock_raft::PeerId;
-    use oarlock_server::admin::messages::{ClusterLevels, NodeLevels};
+    use oarlock_shards::admin::messages::{ClusterLevels, NodeLevels};
     use oarlock_shards::node::FIRST;
 
     #[test]

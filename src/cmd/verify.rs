@@ -9,11 +9,11 @@ use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_cli::table::aligned;
 use oarlock_raft::{ComparedReplica, Comparison, Outcome, Verdict, VerifyState};
 use oarlock_rpc::{Denial, End};
-use oarlock_server::admin::messages::ask;
-use oarlock_server::admin::retry::Retry;
-use oarlock_server::admin::verify::{VERIFY, VerifyRequest};
 use oarlock_server::health::finding::name_of;
 use oarlock_shards::GroupId;
+use oarlock_shards::admin::messages::ask;
+use oarlock_shards::admin::retry::Retry;
+use oarlock_shards::admin::verify::{VERIFY, VerifyRequest};
 use serde::Serialize;
 
 use crate::cmd::health;

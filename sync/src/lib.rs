@@ -10,6 +10,9 @@
 
 #[cfg(feature = "interleavings")]
 mod clock;
+#[cfg(feature = "text")]
+#[doc(hidden)]
+pub mod display;
 #[doc(hidden)]
 pub mod large_work;
 #[doc(hidden)]
@@ -26,7 +29,7 @@ mod scheduler;
 pub mod simulated_process;
 #[doc(hidden)]
 pub mod stages;
-#[cfg(feature = "text-file")]
+#[cfg(feature = "text")]
 #[doc(hidden)]
 pub mod text_file;
 #[doc(hidden)]

@@ -11,12 +11,12 @@ use oarlock::storage::inspect::Scratch;
 use oarlock_kernel::Host;
 use oarlock_rpc::tcp::{EndOptions, TcpEnd};
 use oarlock_server::BucketOptions;
-use oarlock_server::admin::messages::ask;
 use oarlock_server::backup::restore::survey::survey;
 use oarlock_server::backup::restore::{Observer, Sources, Until, replay};
-use oarlock_server::time::Utc;
 use oarlock_shards::GroupId;
+use oarlock_shards::admin::messages::ask;
 use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply};
+use oarlock_sync::display::Utc;
 use redis::Commands as _;
 
 use crate::support::clocks::with_clock_ahead;

@@ -74,6 +74,8 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+#[doc(hidden)]
+pub mod admin;
 mod clerk;
 mod config;
 mod controller;

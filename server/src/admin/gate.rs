@@ -13,16 +13,16 @@ use oarlock_shards::node::{GROUPS_CALL, GROUPS_OVERVIEW, GroupChange, GroupsCall
 use parking_lot::Mutex;
 
 use crate::admin::admission::ADMIT;
-use crate::admin::messages::{
-    CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, ChangeRequest, GROUP, LEVELS,
-};
 use crate::admin::reach::{REACH, ReachReply, Unreachable};
 use crate::admin::usage::CLUSTER_USAGE;
-use crate::admin::verify::VERIFY;
 use crate::admin::writes::{CLOSE_CONNECTIONS, CLUSTER_WRITES, WriteCounter, is_clerk_write};
 use crate::backup;
 use crate::health::calls::HEALTH;
 use crate::health::gateways::GATEWAYS;
+use oarlock_shards::admin::messages::{
+    CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, ChangeRequest, GROUP, LEVELS,
+};
+use oarlock_shards::admin::verify::VERIFY;
 
 /// The calls that need no login, because they only report the cluster's state. A node that is joining the cluster also
 /// makes these calls, and it has no ACL user to log in as.

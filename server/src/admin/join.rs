@@ -13,10 +13,10 @@ use oarlock_rpc::tcp::{
 };
 use oarlock_storage::DiskPersister;
 
-use super::messages;
-use super::messages::{ClusterStatus, MemberReport};
 use crate::config::Config;
 use crate::error::Error;
+use oarlock_shards::admin::messages;
+use oarlock_shards::admin::messages::{ClusterStatus, MemberReport};
 
 /// The timeout for connecting, and for the handshake, in `warn_of_leftover`. That check only produces a warning, so it
 /// should not delay the start.

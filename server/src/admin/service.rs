@@ -12,18 +12,18 @@ use oarlock_shards::GroupId;
 use oarlock_shards::node::{FIRST, ShardedNode};
 use oarlock_sync::threads::Thread;
 
-use super::messages::{
-    Ask, AskGroup, CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, ChangeRequest, ClusterLevels,
-    ClusterStatus, GROUP, LEVELS, MemberReport, NodeLevels, REPLICA,
-};
 use crate::admin::admission::{ADMIT, AdmitReply, MemberCheck};
 use crate::admin::reach::{Prober, REACH, ReachReply, ReachRequest, Unreachable};
-use crate::admin::verify::{self, VERIFY};
 use crate::backup::{self, Backups, Begin, BeginGroup, BeginPart, Wanted};
 use crate::health::calls::HEALTH;
 use crate::health::gateways::GATEWAYS;
 use crate::reports::message::REPORT;
 use crate::reports::reporter::Reporter;
+use oarlock_shards::admin::messages::{
+    Ask, AskGroup, CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, ChangeRequest, ClusterLevels,
+    ClusterStatus, GROUP, LEVELS, MemberReport, NodeLevels, REPLICA,
+};
+use oarlock_shards::admin::verify::{self, VERIFY};
 
 /// Serves the methods named `Node.…`.
 pub(crate) struct NodeService {

@@ -9,8 +9,8 @@ use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, Method, Service, UnknownMethod};
 use serde::{Deserialize, Serialize};
 
-use super::messages::Ask;
 use super::service::ask_all;
+use oarlock_shards::admin::messages::Ask;
 
 /// Asks a node for the [`Usage`] at all nodes that reply.
 pub const CLUSTER_USAGE: Method = Method::urgent("Usage.Cluster");

@@ -17,8 +17,8 @@ use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, Method, Service, UnknownMethod};
 use serde::{Deserialize, Serialize};
 
-use super::messages::Ask;
 use super::service::ask_all;
+use oarlock_shards::admin::messages::Ask;
 
 /// Asks a node for the [`ClusterWrites`].
 pub const CLUSTER_WRITES: Method = Method::urgent("Writes.Cluster");

@@ -2,7 +2,7 @@
 
 use oarlock_kvserver::{MemberRole, MemberStatus, NodeStatus};
 
-use crate::admin::messages::{ClusterStatus, MemberReport};
+use oarlock_shards::admin::messages::{ClusterStatus, MemberReport};
 
 /// Why it is impossible to determine which writes were acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

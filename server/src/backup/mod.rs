@@ -17,6 +17,7 @@
 //! | `source`, `coverage` | the maker's side for one group: which replica is copied, and how far |
 //! | `cut` | finds a point in time that is consistent across groups |
 //! | `copy`, `target`, `incomplete` | the copying of all groups, its destination, and the staging directory |
+//! | `config` | where and how often a node makes backups |
 //! | `names` | the names that contain a backup's time |
 //! | `bucket` | backups and the archive in S3-compatible storage |
 //! | `ownership` | whether a destination's history belongs to this cluster |
@@ -29,6 +30,7 @@
 
 pub(crate) mod archive;
 pub mod bucket;
+mod config;
 pub mod copy;
 mod coverage;
 mod cut;
@@ -41,13 +43,14 @@ mod names;
 mod ownership;
 pub mod readers;
 pub mod restore;
-pub(crate) mod schedule;
+pub mod schedule;
 mod serving;
 pub mod source;
 mod target;
 
 use std::path::Path;
 
+pub use config::{BackupConfig, NodeConfig};
 pub use cut::NoCut;
 pub use error::Error;
 pub(crate) use message::{

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use crate::time::Utc;
+use oarlock_sync::display::Utc;
 
 /// Whether the schedule or `oarlock backup` has made a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

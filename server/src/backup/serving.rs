@@ -21,7 +21,7 @@ use super::message::{
     BeginReply, CommitIndex, CommitsCall, CommitsStep, Contents, DonorCall, HOLD_MAX, Piece,
     PieceRequest, Position, RelayRequest, SnapshotHead,
 };
-use crate::admin::verify::comparison_of;
+use oarlock_shards::admin::verify::comparison_of;
 
 /// The size of a piece. A piece of the log is larger if a single entry is.
 const PIECE_BYTES: usize = 1 << 20;

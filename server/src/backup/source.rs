@@ -21,9 +21,9 @@ use super::message::{
     encode,
 };
 use super::target::Target;
-use crate::admin::messages::{Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, ask_overview};
-use crate::admin::retry::Retry;
-use crate::time::format_duration;
+use oarlock_shards::admin::messages::{Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, ask_overview};
+use oarlock_shards::admin::retry::Retry;
+use oarlock_sync::display::format_duration;
 
 /// How long a node may take to report its status.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(4);

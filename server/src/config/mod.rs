@@ -1,7 +1,6 @@
 //! [`Config`]: the complete configuration of a node. Each field is a flag of `oarlock serve`.
 
 pub(crate) mod address;
-mod backups;
 mod member;
 mod membership;
 mod tls;
@@ -19,10 +18,11 @@ use oarlock_shards::node::PlacementOptions;
 use self::address::normalise;
 pub(crate) use self::address::{PEER_PORT, address_for_others, address_or_port};
 pub use self::address::{list_entries_in, parse_list_entry};
-pub use self::backups::BackupConfig;
 pub use self::member::Member;
 pub use self::membership::{FixedMembers, ListedMembers, MemberSource, Membership};
 pub use self::tls::TlsConfig;
+pub use crate::backup::BackupConfig;
+use crate::backup::NodeConfig;
 use crate::error::Error;
 use crate::unix_socket::UnixSocketConfig;
 
@@ -119,6 +119,15 @@ impl Config {
             snapshot_log_bytes: Self::SNAPSHOT_LOG_BYTES_DEFAULT,
             verify_every: Some(oarlock_raft::VERIFY_INTERVAL),
             program: "oarlock".to_owned(),
+        }
+    }
+
+    pub(crate) fn for_backups(&self) -> NodeConfig<'_> {
+        NodeConfig {
+            dir: &self.dir,
+            backups: self.backups.as_ref(),
+            awaits_users: self.first_users.is_some(),
+            program: &self.program,
         }
     }
 

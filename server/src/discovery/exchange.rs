@@ -12,9 +12,9 @@ use oarlock_rpc::{Call, Completion, End as _, Method, Service, UnknownMethod};
 use parking_lot::Mutex;
 
 use super::report::{Replies, Report, peer_of};
-use crate::admin::messages::serves_clients;
 use crate::config::ListedMembers;
 use crate::health::view::Listing;
+use oarlock_shards::admin::messages::serves_clients;
 
 /// Takes the caller's [`Report`], and replies with the receiver's.
 const MEET: Method = Method::urgent("Discovery.Meet");

@@ -39,7 +39,7 @@ impl Newcomer<'_> {
     pub(super) fn find_identity(mut self) -> Result<Option<NodeIdentity>, Error> {
         let mut notice = Notice::default();
         let mut stepped_at = Instant::now();
-        let (objection, bucket_error) = match objection_to_bootstrap(self.config) {
+        let (objection, bucket_error) = match objection_to_bootstrap(self.config.for_backups()) {
             Ok(objection) => (objection, None),
             Err(error) => (None, Some(error.to_string())),
         };

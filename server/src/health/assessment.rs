@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::finding::{Finding, Kind, Severity};
 use super::gateways::Gateway;
-use super::restorable::Restorable;
 use super::view::{FIRST, Resources};
+use crate::backup::schedule::restorable::Restorable;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Health {

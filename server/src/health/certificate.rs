@@ -6,7 +6,7 @@ use oarlock_rpc::tcp::TlsError;
 
 use super::finding::{Finding, Kind, Severity, capitalized};
 use super::monitor::{Gauge, Notes};
-use crate::time::Utc;
+use oarlock_sync::display::Utc;
 
 /// The health report and the log start warning this long before an [`Expiry`].
 pub(crate) const WARNING_PERIOD: Duration = Duration::from_hours(14 * 24);

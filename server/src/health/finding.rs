@@ -116,16 +116,6 @@ pub fn name_of(variant: impl Serialize) -> String {
     json.as_str().unwrap_or_default().to_owned()
 }
 
-/// Formats a list of numbers for a sentence: `node 1`, `nodes 1 and 2`, `nodes 1, 2 and 3`.
-pub fn listed(noun: &str, numbers: &[u64]) -> String {
-    let texts: Vec<String> = numbers.iter().map(u64::to_string).collect();
-    match texts.split_last() {
-        None => format!("no {noun}"),
-        Some((only, [])) => format!("{noun} {only}"),
-        Some((last, others)) => format!("{noun}s {} and {last}", others.join(", ")),
-    }
-}
-
 /// `text` with a capital as its first letter.
 pub fn capitalized(text: &str) -> String {
     let mut letters = text.chars();

@@ -26,7 +26,7 @@
 //! | `rules` | the pure function from a view to the health |
 //! | `assessment`, `finding` | the health: findings, verdict, readiness, nodes and groups |
 //! | `stop_turn` | makes nodes that are about to be stopped take turns |
-//! | `gateways`, `restorable` | the connected gateways, and what the backups can restore |
+//! | `gateways` | the connected gateways |
 //! | `backups`, `certificate`, `disk_limit`, `other_cluster`, `pause`, `set_aside` | findings that only the node itself can detect |
 
 pub mod assessment;
@@ -41,7 +41,6 @@ pub(crate) mod other_cluster;
 pub(crate) mod pause;
 pub(crate) mod peers;
 mod reserve_users;
-pub mod restorable;
 mod rules;
 mod set_aside;
 mod stop_turn;

@@ -25,7 +25,6 @@ use super::finding::Finding;
 use super::gateways::Gateway;
 use super::peers::Peers;
 use super::reserve_users;
-use super::restorable::Restorable;
 use super::rules::{DEAD_AFTER, assess, is_cut_off, is_steady};
 use super::set_aside;
 use super::stop_turn::StopTurn;
@@ -33,7 +32,8 @@ use super::trends::Trends;
 use super::view::{
     ClusterView, Contact, Integrity, Listing, MemberReport, NodeReport, Resources, StopStage,
 };
-use crate::reports::rounds::Rounds;
+use crate::backup::schedule::restorable::Restorable;
+use crate::backup::schedule::rounds::Rounds;
 
 /// At most this many health requests wait for the next round. Additional ones are answered from the last round.
 const ASKERS_MAX: usize = 64;

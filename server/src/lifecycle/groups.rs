@@ -92,7 +92,7 @@ fn objection(
     may_bootstrap: bool,
 ) -> Option<String> {
     let is_founder = persister.is_blank() && own.join.is_none() && !config.has_listed_members();
-    let checked = is_founder.then(|| objection_to_bootstrap(config))?;
+    let checked = is_founder.then(|| objection_to_bootstrap(config.for_backups()))?;
     let unchecked = UncheckedBootstrap::new(&config.dir);
     match &checked {
         Err(error) if may_bootstrap => unchecked.record(&error.to_string()),

@@ -50,6 +50,7 @@ use crate::admin::reach::Prober;
 use crate::admin::service::NodeService;
 use crate::admin::usage::UsageService;
 use crate::admin::writes::WriteCounter;
+use crate::backup::schedule::rounds::Rounds;
 use crate::backup::schedule::{self, Schedule};
 use crate::capacity::Meter;
 use crate::config::{Config, Member, address_or_port};
@@ -59,7 +60,6 @@ use crate::health;
 use crate::health::monitor::Monitor;
 use crate::reports;
 use crate::reports::reporter::Reporter;
-use crate::reports::rounds::Rounds;
 use crate::tls::Tls;
 use crate::unix_socket;
 
@@ -104,10 +104,16 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
         peer_addrs: peer_listener.local_addrs().map_err(unreadable)?,
     };
 
-    let schedule = Arc::new(Schedule::new(config, identity.cluster_id).map_err(Error::Config)?);
+    let schedule =
+        Arc::new(Schedule::new(config.for_backups(), identity.cluster_id).map_err(Error::Config)?);
     let rounds = Arc::new(Rounds::default());
-    let archiving =
-        schedule::start_archive(&schedule, config, identity.cluster_id, own.id, &rounds);
+    let archiving = schedule::start_archive(
+        &schedule,
+        config.for_backups(),
+        identity.cluster_id,
+        own.id,
+        &rounds,
+    );
     let archiving =
         archiving.map_err(|reason| Error::io("cannot start the thread for the archive", reason))?;
     let groups = Groups::open(config, &own, &list, cluster, persister, &schedule)?;
@@ -270,7 +276,8 @@ fn schedule_backups(
     health::disk_limit::watch(monitor, Meter::new(config, Some(Arc::clone(schedule))));
 
     let services = groups.to_clients().with("Node", Arc::clone(node) as _);
-    let started = schedule::start(schedule, config, node.cluster_id, groups, rounds, services);
+    let started =
+        schedule::start(schedule, config.for_backups(), node.cluster_id, groups, rounds, services);
     started.map_err(|reason| Error::io("cannot start the thread for backups", reason))
 }
 

@@ -10,7 +10,6 @@
 //! | `message` | the report with its sections, and the method |
 //! | `reporter` | answers the other nodes |
 //! | `poller` | asks the other nodes, and passes their answers on |
-//! | `rounds` | lets another thread request a round, and wait for its result |
 //! | `thread` | the thread `reports`, which has the timer |
 //!
 //! Reports are collected in *rounds*: the node sends a new request to every other node, and waits for the slowest
@@ -21,7 +20,6 @@
 pub(crate) mod message;
 mod poller;
 pub(crate) mod reporter;
-pub(crate) mod rounds;
 #[cfg(test)]
 mod tests;
 pub(crate) mod thread;

@@ -17,7 +17,7 @@ use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End, Method};
 
 use super::message::{self, REPORT};
-use super::rounds::{Round, RoundNumber};
+use crate::backup::schedule::rounds::{Round, RoundNumber};
 use crate::backup::schedule::turn::ScheduleState;
 use crate::health::peers::Peers;
 use crate::health::view::FIRST;

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::message::{self, Sections};
 use super::poller::{Consumers, Poller};
-use super::rounds::{Round, Rounds};
+use crate::backup::schedule::rounds::{Round, Rounds};
 use crate::backup::schedule::turn::{Activity, ScheduleState};
 use crate::health::peers::Peers;
 use crate::health::view::{Contact, FIRST, NodeReport};

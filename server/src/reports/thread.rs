@@ -10,7 +10,7 @@ use oarlock_sync::threads::Thread;
 
 use super::poller::{Consumers, Poller};
 use super::reporter::Reporter;
-use super::rounds::Rounds;
+use crate::backup::schedule::rounds::Rounds;
 use crate::health::monitor::Monitor;
 use crate::tls::address::TlsAddress;
 

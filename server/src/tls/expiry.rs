@@ -150,7 +150,7 @@ mod tests {
 
         let server = TlsServer::load(files, ClientCertificates::Required).unwrap();
         let expiry = of(&server, ca.as_deref()).most_urgent(SystemTime::now());
-        (expiry.of, crate::time::Utc(expiry.at).to_string()[..4].to_owned())
+        (expiry.of, oarlock_sync::display::Utc(expiry.at).to_string()[..4].to_owned())
     }
 
     #[test]

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::expiry::{self, Expiries};
 use super::host::Host;
 use crate::health::certificate::{Expiry, WARNING_PERIOD};
-use crate::time::Utc;
+use oarlock_sync::display::Utc;
 
 const DAY: Duration = Duration::from_hours(24);
 

@@ -9,10 +9,10 @@ use oarlock_cli::exit::{NoAnswer, UnknownResult};
 use oarlock_cli::output::remark;
 use oarlock_rpc::Denial;
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_server::admin::messages::{Ask, ask, ask_overview, likely_cause};
-use oarlock_server::admin::retry::Retry;
 use oarlock_server::admin::usage::{CLUSTER_USAGE, Usage};
 use oarlock_shards::Error;
+use oarlock_shards::admin::messages::{Ask, ask, ask_overview, likely_cause};
+use oarlock_shards::admin::retry::Retry;
 use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply, Report};
 
 use super::state::{Goal, State};

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use oarlock_cli::exit::{Failure, WRONG_USAGE};
 use oarlock_cli::output::{remark, say};
-use oarlock_server::time::Utc;
+use oarlock_sync::display::Utc;
 use rcgen::KeyPair;
 use sha2::{Digest as _, Sha256};
 

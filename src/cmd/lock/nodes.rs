@@ -13,7 +13,7 @@ use oarlock_cli::servers::Servers;
 use oarlock_kvserver::Clerk;
 use oarlock_rpc::tcp::{Identity, TcpEnd};
 use oarlock_rpc::{Completion, End, codec};
-use oarlock_server::admin::messages::{Ask, CLUSTER, ClusterStatus, MemberReport};
+use oarlock_shards::admin::messages::{Ask, CLUSTER, ClusterStatus, MemberReport};
 
 /// How often the member list is refreshed.
 pub(super) const ASK_INTERVAL: Duration = Duration::from_secs(10);

@@ -16,14 +16,14 @@ use oarlock_rpc::tcp::{DialError, Identity, TcpEnd, try_connect};
 use oarlock_rpc::{Denial, End as _, codec};
 use oarlock_server::Member;
 use oarlock_server::admin::admission::{ADMIT, AdmitReply};
-use oarlock_server::admin::messages;
-use oarlock_server::admin::messages::{
-    CHANGE, ChangeReply, ChangeRequest, ClusterStatus, ask_overview,
-};
 use oarlock_server::admin::reach::{REACH, ReachReply, ReachRequest, Unreachable};
-use oarlock_server::admin::retry::Retry;
 use oarlock_server::health::calls::ask_health;
 use oarlock_server::health::finding::{Finding, Kind};
+use oarlock_shards::admin::messages;
+use oarlock_shards::admin::messages::{
+    CHANGE, ChangeReply, ChangeRequest, ClusterStatus, ask_overview,
+};
+use oarlock_shards::admin::retry::Retry;
 
 use super::table::table;
 use super::watch::{DEFAULT_TIMEOUT, Watch};
@@ -427,7 +427,7 @@ mod tests {
     use oarlock_shards::node::Overview;
 
     use super::*;
-    use oarlock_server::admin::messages::MemberReport;
+    use oarlock_shards::admin::messages::MemberReport;
 
     fn cluster() -> ClusterStatus {
         let member = |id, role| MemberReport {

@@ -2,7 +2,7 @@
 
 use oarlock_cli::table::aligned;
 use oarlock_raft::PeerId;
-use oarlock_server::admin::messages::{ClusterStatus, MemberReport};
+use oarlock_shards::admin::messages::{ClusterStatus, MemberReport};
 use oarlock_shards::node::Overview;
 
 /// A row for each member. The zones are shown only if any node has one.

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use oarlock_raft::ChangeState;
-use oarlock_server::admin::messages::{COPY_TIME_MAX, is_copying};
-use oarlock_server::admin::retry::Retry;
+use oarlock_shards::admin::messages::{COPY_TIME_MAX, is_copying};
+use oarlock_shards::admin::retry::Retry;
 use oarlock_shards::node::Overview;
 
 /// How long a change may take without progress, unless the operator gives a time.

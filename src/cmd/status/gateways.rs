@@ -1,8 +1,8 @@
 //! The table of gateways in `oarlock status`.
 
 use oarlock_cli::table::aligned;
-use oarlock_server::health::finding::listed;
 use oarlock_server::health::gateways::Gateway;
+use oarlock_sync::display::listed;
 
 pub(super) fn table(gateways: &[Gateway]) -> String {
     let row = |Gateway { name, address, version, clients, unreached }: &Gateway| {

@@ -9,8 +9,8 @@ use oarlock_kvserver::MemberRole;
 use oarlock_raft::PeerId;
 use oarlock_rpc::tcp::TcpEnd;
 use oarlock_rpc::{End as _, codec};
-use oarlock_server::admin::messages::{AskGroup, ClusterStatus, GROUP, MemberReport, ask_overview};
 use oarlock_shards::GroupId;
+use oarlock_shards::admin::messages::{AskGroup, ClusterStatus, GROUP, MemberReport, ask_overview};
 use oarlock_shards::node::Overview;
 use serde_json::{Value, json};
 

@@ -6,8 +6,8 @@ use oarlock_kvserver::{Level, LevelReport};
 use oarlock_raft::PeerId;
 use oarlock_rpc::tcp::TcpEnd;
 use oarlock_rpc::{Call, End as _, codec};
-use oarlock_server::admin::messages::{CLUSTER_LEVELS, ClusterLevels, ClusterStatus, NodeLevels};
 use oarlock_shards::GroupId;
+use oarlock_shards::admin::messages::{CLUSTER_LEVELS, ClusterLevels, ClusterStatus, NodeLevels};
 use oarlock_shards::node::FIRST;
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
-use oarlock_server::time::Utc;
+use oarlock_sync::display::Utc;
 use redis::Commands as _;
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
-use oarlock_server::time::Utc;
+use oarlock_sync::display::Utc;
 use redis::Commands as _;
 
 use super::servers::{Fault, Kind};

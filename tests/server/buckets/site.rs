@@ -3,7 +3,7 @@
 use std::process::Output;
 use std::time::SystemTime;
 
-use oarlock_server::time::Utc;
+use oarlock_sync::display::Utc;
 use redis::Commands as _;
 use serde_json::Value;
 

@@ -12,12 +12,12 @@ use oarlock_cli::output::remark;
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_rpc::End;
 use oarlock_rpc::tcp::{self, TcpEnd};
-use oarlock_server::admin::messages::{self, ClusterStatus};
 use oarlock_server::backup;
 use oarlock_server::backup::bucket::Bucket;
 use oarlock_server::backup::bucket::upload::back_up_by_hand;
 use oarlock_server::backup::copy::{self, Copied, Summary};
 use oarlock_server::backup::source::{PIECE_TIMEOUT, STATUS_TIMEOUT, Source, TIME_LIMIT};
+use oarlock_shards::admin::messages::{self, ClusterStatus};
 
 use super::attempt::Attempt;
 

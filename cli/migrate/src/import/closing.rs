@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use oarlock_cli::access::Connector;
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_server::admin::messages::{self, ClusterStatus, MemberReport};
 use oarlock_server::admin::writes::{CLOSE_CONNECTIONS, ConnectionNames};
+use oarlock_shards::admin::messages::{self, ClusterStatus, MemberReport};
 
 use super::abandoned::Node;
 

@@ -15,7 +15,7 @@ use oarlock_cli::progress::{ProgressReporter, clock};
 use oarlock_cli::resp::{self, Command, Connection, Header, Reply};
 use oarlock_keyspace::SLOTS;
 use oarlock_keyspace::rdb_file::RdbWriter;
-use oarlock_server::admin::retry::Retry;
+use oarlock_shards::admin::retry::Retry;
 
 use super::time::UnixClock;
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, bail};
-use oarlock_server::time::Utc;
+use oarlock_sync::display::Utc;
 use serde::{Deserialize, Serialize};
 
 const BOOKMARK: &str = "bookmark.json";

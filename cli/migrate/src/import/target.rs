@@ -15,11 +15,11 @@ use oarlock_cli::resp::{Command, Reply};
 use oarlock_keyspace::DATABASES;
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_server::admin::messages::{self, ClusterStatus};
-use oarlock_server::admin::retry::Retry;
 use oarlock_server::admin::writes;
-use oarlock_server::time::format_duration;
+use oarlock_shards::admin::messages::{self, ClusterStatus};
+use oarlock_shards::admin::retry::Retry;
 use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
+use oarlock_sync::display::format_duration;
 use parking_lot::Mutex;
 
 use super::abandoned::{Abandoned, Channel, NamedConnection, Node};

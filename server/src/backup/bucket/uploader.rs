@@ -30,7 +30,7 @@ use crate::backup::archive::names::unix_time;
 use crate::backup::archive::queue::{Entries, Queue, bytes_of};
 use crate::backup::error::Error;
 use crate::backup::ownership::Ownership;
-use crate::reports::rounds::Rounds;
+use crate::backup::schedule::rounds::Rounds;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 

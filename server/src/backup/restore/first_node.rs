@@ -11,7 +11,6 @@ use super::replay::Restored;
 use crate::backup::copy::verify;
 use crate::backup::error::Error;
 use crate::backup::target::NO_NODE;
-use crate::config::Member;
 
 /// The node that is to serve the restored data.
 pub struct FirstNode {
@@ -35,12 +34,11 @@ impl FirstNode {
         let unused = unused.map_err(|_| {
             Error::Failed("the cluster had no members yet; choose a later point in time".to_owned())
         })?;
-        let member =
-            Member::new(self.id.unwrap_or(unused), &self.peer_addr, Some(self.client_addr.clone()));
 
         let former = Identity { cluster_id: old_cluster_id, node_id: NO_NODE };
         let former = (former, snapshot.meta.last_included.term);
-        let first = (PeerId(member.id), member.address());
+        let first =
+            (PeerId(self.id.unwrap_or(unused)), format!("{}/{}", self.peer_addr, self.client_addr));
         let mut entries = Vec::new();
         let begun = begin_new_cluster(former, Some(&mut snapshot), &mut entries, first);
         let (identity, term) = begun.map_err(|error| Error::Failed(error.to_string()))?;

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use super::route::IDLE_MAX;
 use super::standby::Progress;
 use crate::backup::archive::names::unix_time;
-use crate::time::format_duration;
+use oarlock_sync::display::format_duration;
 
 /// How far the source cluster's clock may be ahead of this machine's before one of them counts as wrong.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(10);

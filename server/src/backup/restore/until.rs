@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use jiff::Timestamp;
 use oarlock_shards::GroupId;
 
-use crate::time::Utc;
+use oarlock_sync::display::Utc;
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
 

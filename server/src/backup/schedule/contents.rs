@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use oarlock_bucket::Bucket;
 use serde::{Deserialize, Serialize};
 
-use crate::health::restorable::{BackupPlace, Restorable};
+use crate::backup::schedule::restorable::{BackupPlace, Restorable};
 
 /// A `DestinationContents` lists at most this many backups.
 const BACKUPS_MAX: usize = 64;

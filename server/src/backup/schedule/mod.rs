@@ -13,7 +13,8 @@
 //! | `progress` | logs the progress of a long backup |
 //! | `shared` | the state that this thread shares with the node |
 //! | `others`, `turn` | the other nodes' reports, and which node makes the next backup |
-//! | `contents` | what each destination contains, and what can be restored from all of them together |
+//! | `rounds` | waits for a round of those reports |
+//! | `contents`, `restorable` | what each destination contains, and what can be restored from all of them together |
 //! | `destination`, `on_disk`, `in_bucket` | the two kinds of destination |
 //! | `directory`, `archive_maintenance`, `mounts` | the backups and the archive in a directory |
 
@@ -26,6 +27,8 @@ mod mounts;
 mod on_disk;
 mod others;
 mod progress;
+pub mod restorable;
+pub(crate) mod rounds;
 mod scheduler;
 mod shared;
 pub(crate) mod turn;
@@ -55,8 +58,8 @@ use super::bucket::layout::ClusterFolder;
 use super::bucket::promotion::Watcher;
 use super::bucket::uploader::Uploader;
 use super::error::Error;
-use crate::config::{BackupConfig, Config};
-use crate::reports::rounds::Rounds;
+use crate::backup::config::{BackupConfig, NodeConfig};
+use crate::backup::schedule::rounds::Rounds;
 
 /// How long a stopping node waits for the archive's last sync.
 const ARCHIVE_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -67,13 +70,13 @@ const EVIDENCE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Starts the schedule's thread, if the `config` has backups. `services` are those of the client address.
 pub(crate) fn start(
     schedule: &Arc<Schedule>,
-    config: &Config,
+    config: NodeConfig<'_>,
     cluster_id: u64,
     groups: &Arc<ShardedNode>,
     rounds: &Arc<Rounds>,
     services: impl Service,
 ) -> io::Result<()> {
-    let Some(BackupConfig { dir, every, keep, verifier, .. }) = config.backups.clone() else {
+    let Some(BackupConfig { dir, every, keep, verifier, .. }) = config.backups.cloned() else {
         return Ok(());
     };
     schedule.groups.get_or_init(|| Arc::downgrade(groups));
@@ -100,7 +103,7 @@ pub(crate) fn start(
         let archive = schedule.archive.clone().map(care);
         Box::new(OnDisk::new(
             BackupDirectory { dir, cluster_id },
-            config.dir.clone(),
+            config.dir.to_owned(),
             policy,
             verifier,
             archive,
@@ -118,19 +121,19 @@ pub(crate) fn start(
         promotion: schedule.bucket.clone().map(watch),
         failure: None,
     };
-    let awaits_users = config.first_users.is_some();
+    let awaits_users = config.awaits_users;
     Thread::needed("backup-schedule").spawn_detached(move || scheduler.run(awaits_users))
 }
 
 /// Starts the archive's writer for node `me`, if there is an archive. It ends when the result is dropped.
 pub(crate) fn start_archive(
     schedule: &Schedule,
-    config: &Config,
+    config: NodeConfig<'_>,
     cluster_id: u64,
     me: u64,
     rounds: &Arc<Rounds>,
 ) -> io::Result<Option<Archiving>> {
-    let Some((queue, backups)) = schedule.archive.as_ref().zip(config.backups.as_ref()) else {
+    let Some((queue, backups)) = schedule.archive.as_ref().zip(config.backups) else {
         return Ok(None);
     };
     let thread = Thread::needed("backup-archive");
@@ -147,7 +150,7 @@ pub(crate) fn start_archive(
     } else {
         let writer =
             Writer::new(Arc::clone(queue), archive_of(&backups.dir, cluster_id), me, backups.every);
-        let data = config.dir.clone();
+        let data = config.dir.to_owned();
         let directory = BackupDirectory { dir: backups.dir.clone(), cluster_id };
         let ownership = Arc::clone(&schedule.ownership);
         let claim = move || directory.claim(ownership.bootstrap());
@@ -184,8 +187,8 @@ impl Drop for Archiving {
 /// Fails if the bucket cannot be read. That does not prevent a bootstrap, because the store never waits for the bucket.
 /// Any backups in it are safe from the new cluster (`backup/ownership.rs`), and are reported later
 /// (`backup/bucket/unchecked.rs`).
-pub(crate) fn objection_to_bootstrap(config: &Config) -> Result<Option<String>, Error> {
-    let Some(backups) = &config.backups else { return Ok(None) };
+pub(crate) fn objection_to_bootstrap(config: NodeConfig<'_>) -> Result<Option<String>, Error> {
+    let Some(backups) = config.backups else { return Ok(None) };
     let Ok(bucket) = backups.open_bucket() else { return Ok(None) };
     let dir = &backups.dir;
     let mut source = vec![dir.display().to_string()];

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use oarlock_raft::PeerId;
 
 use super::turn::ScheduleState;
-use crate::reports::rounds::{RoundNumber, Rounds};
+use crate::backup::schedule::rounds::{RoundNumber, Rounds};
 
 /// How long the scheduler waits for a new round of reports from the other nodes. It may have to wait for the current
 /// round and the next one, and each takes less than a second.

@@ -21,7 +21,7 @@ use crate::backup::bucket::promotion::Watcher;
 use crate::backup::disk_error::for_tool;
 use crate::backup::error::Error;
 use crate::backup::source::Source;
-use crate::time::format_duration;
+use oarlock_sync::display::format_duration;
 
 /// How often a node checks the other nodes' reports. If a quarter of the backup period is shorter, that is used
 /// instead.

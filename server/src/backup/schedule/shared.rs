@@ -14,9 +14,9 @@ use crate::backup::archive::gaps::ArchiveReport;
 use crate::backup::archive::queue::Queue;
 use crate::backup::bucket::promotion::{FenceFile, Promotion};
 use crate::backup::bucket::unchecked::UncheckedBootstrap;
+use crate::backup::config::{BackupConfig, NodeConfig};
 use crate::backup::ownership::Ownership;
-use crate::config::{BackupConfig, Config};
-use crate::health::restorable::Restorable;
+use crate::backup::schedule::restorable::Restorable;
 
 /// How long the scheduler and the log uploader retry a request to a bucket. The time is short, because both run in a
 /// loop and try again in their next iteration.
@@ -83,10 +83,10 @@ fn remembered_promotion(file: &FenceFile) -> Option<Promotion> {
 
 impl Schedule {
     /// The schedule of a node with this `config`. It does nothing until it is [started](super::start).
-    pub(crate) fn new(config: &Config, cluster_id: u64) -> Result<Self, String> {
-        let backups = config.backups.as_ref();
+    pub(crate) fn new(config: NodeConfig<'_>, cluster_id: u64) -> Result<Self, String> {
+        let backups = config.backups;
         let bucket = backups.map(BackupConfig::open_bucket).transpose()?.flatten();
-        let fence_file = FenceFile::new(&config.dir, cluster_id);
+        let fence_file = FenceFile::new(config.dir, cluster_id);
         let state = State {
             reported: ScheduleState::default(),
             expected_by: Instant::now() + CHECK_TIME_MAX,
@@ -107,7 +107,7 @@ impl Schedule {
             every: backups.map(|backups| backups.every),
             archive: backups.filter(|backups| backups.archives_log).map(|_| Arc::default()),
             bucket: bucket.map(|bucket| bucket.with_patience(BUCKET_PATIENCE)),
-            unchecked: Arc::new(UncheckedBootstrap::new(&config.dir)),
+            unchecked: Arc::new(UncheckedBootstrap::new(config.dir)),
             front: OnceLock::new(),
             fence_file,
             ownership: Arc::new(Ownership::new(Arc::clone(&groups))),

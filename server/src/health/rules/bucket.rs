@@ -1,7 +1,8 @@
 //! Combines the findings of the nodes that share a bucket, so that one fault is one finding.
 
-use crate::health::finding::{Finding, Kind, capitalized, listed};
+use crate::health::finding::{Finding, Kind, capitalized};
 use crate::health::view::ClusterView;
+use oarlock_sync::display::listed;
 
 /// The findings that an unusable destination causes, beginning with the one that says most about the cause.
 pub(in crate::health) const SYMPTOMS: [Kind; 4] =

@@ -8,8 +8,9 @@ use oarlock_kvserver::{MemberRole, SLOTS};
 use super::placement::{self, STUCK_AFTER};
 use super::{bucket, listing, maxmemory, workload};
 use crate::health::assessment::{Group, Member, State};
-use crate::health::finding::{Finding, Kind, Severity, capitalized, listed};
+use crate::health::finding::{Finding, Kind, Severity, capitalized};
 use crate::health::view::{ClusterView, FIRST};
+use oarlock_sync::display::listed;
 
 /// A disk is slow if its last writes took this long on average, or one write takes four times as long.
 const SLOW_WRITE: Duration = Duration::from_millis(500);

@@ -4,8 +4,9 @@
 use oarlock_kvserver::SLOTS;
 
 use crate::health::assessment::Group;
-use crate::health::finding::{Finding, Kind, Severity, listed};
+use crate::health::finding::{Finding, Kind, Severity};
 use crate::health::view::ClusterView;
+use oarlock_sync::display::listed;
 
 /// A group is near its share of `maxmemory` above this percentage of that share.
 const NEAR_PERCENT: u128 = 90;

@@ -21,8 +21,9 @@ use oarlock_kvserver::{MemberRole, NodeStatus};
 use oarlock_raft::PeerId;
 
 use super::assessment::{Group, Health, Member, Node, Readiness, State, Verdict};
-use super::finding::{Finding, Kind, Severity, listed};
+use super::finding::{Finding, Kind, Severity};
 use super::view::{ClusterView, FIRST, Resources};
+use oarlock_sync::display::listed;
 
 /// A node that has not replied for this long is considered down. By then it has missed two rounds of reports.
 pub(super) const DEAD_AFTER: Duration = Duration::from_millis(2500);

@@ -6,11 +6,12 @@
 
 use std::time::Duration;
 
-use crate::admin::messages::{COPY_TIME_MAX, is_copying};
 use crate::health::assessment::{Group, State};
-use crate::health::finding::{Finding, Kind, Severity, listed};
+use crate::health::finding::{Finding, Kind, Severity};
 use crate::health::view::{ClusterView, FIRST, Reconciliation};
-use crate::time::format_duration;
+use oarlock_shards::admin::messages::{COPY_TIME_MAX, is_copying};
+use oarlock_sync::display::format_duration;
+use oarlock_sync::display::listed;
 
 /// A membership change or a slot migration is considered stuck after this long. `oarlock member` gives up after the
 /// same time.

@@ -6,7 +6,7 @@
 use oarlock_kvserver::{ClockReport, KvReply, LevelReport, NodeStatus};
 use oarlock_raft::{Comparison, VerifyState};
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_server::admin::messages::{ChangeReply, ChangeRequest, ClusterLevels, ClusterStatus};
+use oarlock_shards::admin::messages::{ChangeReply, ChangeRequest, ClusterLevels, ClusterStatus};
 use oarlock_shards::node::{GroupsCall, GroupsReply, Overview};
 use oarlock_shards::rules::{ControllerCommand, NodeReport, Output};
 

@@ -11,16 +11,16 @@ use oarlock_raft::{Change, ChangeState, Comparison, PeerId, VerifyState};
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::Wire;
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_server::admin::messages::{
-    Ask, CHANGE, CLUSTER, ChangeReply, ChangeRequest, ClusterStatus, ask, ask_overview,
-};
-use oarlock_server::admin::verify::{VERIFY, VerifyRequest};
 use oarlock_server::backup::incomplete::Incomplete;
 use oarlock_server::backup::source::Source;
 use oarlock_server::backup::{self, NoCut};
 use oarlock_server::health::assessment::Health;
 use oarlock_server::health::calls::ask_health;
 use oarlock_shards::GroupId;
+use oarlock_shards::admin::messages::{
+    Ask, CHANGE, CLUSTER, ChangeReply, ChangeRequest, ClusterStatus, ask, ask_overview,
+};
+use oarlock_shards::admin::verify::{VERIFY, VerifyRequest};
 use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply, Report};
 
 use super::world::{client_addr, name_of, note};

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 use oarlock_keyspace::DATABASES;
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_server::admin::messages::{self, Ask};
 use oarlock_server::admin::writes::{CLUSTER_WRITES, ClusterWrites};
-use oarlock_server::health::finding::listed;
+use oarlock_shards::admin::messages::{self, Ask};
+use oarlock_sync::display::listed;
 
 use crate::import::state::Baseline;
 use crate::import::target::Target;

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::SystemTime;
 
 use log::Level;
-use oarlock_server::time::Utc;
+use oarlock_sync::display::Utc;
 
 use super::args::Format;
 

@@ -6,14 +6,14 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
+use crate::GroupId;
+use crate::node::{GROUPS_OVERVIEW, Overview};
+use crate::rules::Wait;
 use oarlock_kvserver::{Level, LevelReport, MemberRole, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::TcpEnd;
 use oarlock_rpc::{Denial, End, Method};
-use oarlock_shards::GroupId;
-use oarlock_shards::node::{GROUPS_OVERVIEW, Overview};
-use oarlock_shards::rules::Wait;
 use serde::{Deserialize, Serialize};
 
 /// Asks a node for its own status, and for that of every member that answers the node.

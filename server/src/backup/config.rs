@@ -1,6 +1,6 @@
 //! Where and how often a node makes backups.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use oarlock_bucket::{Bucket, Options as BucketOptions};
@@ -28,6 +28,19 @@ pub struct BackupConfig {
     pub verifier: Option<PathBuf>,
 }
 
+/// What backups need to know of a node's configuration.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+pub struct NodeConfig<'a> {
+    /// The data directory.
+    pub dir: &'a Path,
+    pub backups: Option<&'a BackupConfig>,
+    /// Whether the cluster is to get its first users from this node. No backup is made before it has them.
+    pub awaits_users: bool,
+    /// The program's name, for the commands that messages suggest.
+    pub program: &'a str,
+}
+
 impl BackupConfig {
     /// Hourly backups in `dir`.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
@@ -50,12 +63,14 @@ impl BackupConfig {
     }
 
     /// The bucket, if [`dir`](Self::dir) names one.
-    pub(crate) fn open_bucket(&self) -> Result<Option<Bucket>, String> {
+    #[doc(hidden)]
+    pub fn open_bucket(&self) -> Result<Option<Bucket>, String> {
         let bucket = Bucket::is_address(&self.dir).then(|| Bucket::open(&self.dir, &self.bucket));
         bucket.transpose().map_err(|error| error.to_string())
     }
 
-    pub(super) fn check(&self) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), String> {
         if self.dir.as_os_str().is_empty() {
             return Err("backups.dir is empty: name the directory for backups".to_owned());
         }

@@ -75,26 +75,26 @@ impl Rounds {
     }
 
     /// A channel that holds a message while a request for a round is pending.
-    pub(super) fn requests(&self) -> &Receiver<()> {
+    pub(crate) fn requests(&self) -> &Receiver<()> {
         &self.requests
     }
 
     /// Assigns the next round number. Call this before sending the round's first RPC. The new round satisfies all
     /// pending requests for a round.
-    pub(super) fn begin(&self) -> RoundNumber {
+    pub(crate) fn begin(&self) -> RoundNumber {
         let mut state = self.state.lock();
         self.requests.try_iter().for_each(drop);
         state.last_begun.0 += 1;
         state.last_begun
     }
 
-    pub(super) fn end(&self, round: Round) {
+    pub(crate) fn end(&self, round: Round) {
         self.state.lock().last_ended = round;
         self.ended.notify_all();
     }
 
     /// Signals that there will be no more rounds, and wakes the waiting threads.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.state.lock().is_closed = true;
         self.ended.notify_all();
     }

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::finding::listed;
-use crate::time::Utc;
+use oarlock_sync::display::Utc;
+use oarlock_sync::display::listed;
 
 /// The window for point-in-time recovery, and where the backups are. All times are Unix times in seconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -1,7 +1,6 @@
 //! Decides how long a tool retries a request, and how long it waits between attempts.
 //!
-//! `oarlock member`, `group`, `import` and `backup` all use it. It is in this crate because a node makes its scheduled
-//! backups with the same code as `oarlock backup`.
+//! `oarlock member`, `group`, `import` and `backup` all use it.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -47,6 +46,7 @@ impl Retry {
     }
 
     /// Pauses before the next attempt.
+    #[expect(clippy::disallowed_methods, reason = "a tool has no event to wait for")]
     pub fn pause(&self) {
         thread::sleep(self.pause);
     }

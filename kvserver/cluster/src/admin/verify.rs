@@ -1,11 +1,11 @@
 //! The RPC that `oarlock verify` uses to compare the replicas of one group.
 
+use crate::GroupId;
+use crate::node::ShardedNode;
 use oarlock_kvserver::KvMachine;
 use oarlock_raft::{PeerId, Raft, Replicated, RoundId, VerifyState};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, Method};
-use oarlock_shards::GroupId;
-use oarlock_shards::node::ShardedNode;
 use serde::{Deserialize, Serialize};
 
 /// Takes a [`VerifyRequest`], and replies at once with a [`VerifyState`].
@@ -23,7 +23,8 @@ pub struct VerifyRequest {
 
 impl Wire for VerifyRequest {}
 
-pub(super) fn answer(node: &ShardedNode, request: VerifyRequest, reply: Completion) {
+/// Handles a [`VERIFY`] call.
+pub fn answer(node: &ShardedNode, request: VerifyRequest, reply: Completion) {
     let state = node.member_of(request.group).map_or(VerifyState::NotLeader, |member| {
         member.replicated().pursue_verification(request.ticket)
     });
@@ -36,7 +37,7 @@ pub(super) fn answer(node: &ShardedNode, request: VerifyRequest, reply: Completi
 ///
 /// A replica calls that function when it has detected damage. It may be serving wrong data, so it should not wait for
 /// the next periodic comparison.
-pub(crate) fn comparison_of(
+pub fn comparison_of(
     node: &ShardedNode,
     group: GroupId,
     member: &Replicated<KvMachine>,

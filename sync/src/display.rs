@@ -1,4 +1,4 @@
-//! Formats times and durations for messages, logs and the names of backups.
+//! Formats times, durations and lists for messages, logs and the names of backups.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -31,6 +31,16 @@ impl fmt::Display for Utc {
 /// Formats `duration` as a flag accepts it, as in `1h 30m`.
 pub fn format_duration(duration: Duration) -> String {
     SpanPrinter::new().unsigned_duration_to_string(&duration)
+}
+
+/// Formats a list of numbers for a sentence: `node 1`, `nodes 1 and 2`, `nodes 1, 2 and 3`.
+pub fn listed(noun: &str, numbers: &[u64]) -> String {
+    let texts: Vec<String> = numbers.iter().map(u64::to_string).collect();
+    match texts.split_last() {
+        None => format!("no {noun}"),
+        Some((only, [])) => format!("{noun} {only}"),
+        Some((last, others)) => format!("{noun}s {} and {last}", others.join(", ")),
+    }
 }
 
 #[cfg(test)]
