@@ -6,8 +6,8 @@ use std::{fs, io};
 
 use oarlock_kvserver::Capacity;
 
-use crate::backup::schedule::Schedule;
 use crate::config::Config;
+use oarlock_backup::schedule::Schedule;
 
 /// The share of the usable disk space that the store's data may occupy, in twelfths. The rest is needed for the reserve
 /// that lets queue consumers keep working when the store is full, for obsolete records that are not compacted yet, for

@@ -31,8 +31,6 @@
 
 #[doc(hidden)]
 pub mod admin;
-#[doc(hidden)]
-pub mod backup;
 mod capacity;
 mod config;
 mod discovery;

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use oarlock::storage::inspect::{self, Repaired, Salvage};
 use oarlock::storage::{DiskPersister, StorageError};
+use oarlock_backup as backup;
+use oarlock_backup::bucket::Bucket;
 use oarlock_cli::output::{remark, say};
 use oarlock_migrate::backup::bucket::{BucketArgs, fetch};
 use oarlock_migrate::backup::groups::{MissingGroups, read_groups, scratch_beside};
@@ -18,8 +20,6 @@ use oarlock_migrate::backup::{Attempt, for_tool};
 use oarlock_node::begin_new_cluster;
 use oarlock_raft::PeerId;
 use oarlock_server::Member;
-use oarlock_server::backup;
-use oarlock_server::backup::bucket::Bucket;
 use oarlock_shards::node::group_dirs;
 
 use self::each_group::for_each_group;

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use oarlock::storage::inspect::Scratch;
+use oarlock_backup::restore::survey::survey;
+use oarlock_backup::restore::{Observer, Sources, Until, replay};
 use oarlock_kernel::Host;
 use oarlock_rpc::tcp::{EndOptions, TcpEnd};
 use oarlock_server::BucketOptions;
-use oarlock_server::backup::restore::survey::survey;
-use oarlock_server::backup::restore::{Observer, Sources, Until, replay};
 use oarlock_shards::GroupId;
 use oarlock_shards::admin::messages::ask;
 use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply};

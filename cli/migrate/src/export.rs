@@ -8,12 +8,12 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use oarlock_backup::NO_NODE;
+use oarlock_backup::export::write_rdb;
+use oarlock_backup::incomplete::Incomplete;
 use oarlock_cli::output::{remark, say};
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_keyspace::rdb_file::{Destination, Exported};
-use oarlock_server::backup::NO_NODE;
-use oarlock_server::backup::export::write_rdb;
-use oarlock_server::backup::incomplete::Incomplete;
 use oarlock_storage::inspect::Salvage;
 
 use crate::backup::bucket::{BucketArgs, fetch};

@@ -16,9 +16,9 @@ use crate::admin::admission::ADMIT;
 use crate::admin::reach::{REACH, ReachReply, Unreachable};
 use crate::admin::usage::CLUSTER_USAGE;
 use crate::admin::writes::{CLOSE_CONNECTIONS, CLUSTER_WRITES, WriteCounter, is_clerk_write};
-use crate::backup;
 use crate::health::calls::HEALTH;
 use crate::health::gateways::GATEWAYS;
+use oarlock_backup as backup;
 use oarlock_shards::admin::messages::{
     CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, ChangeRequest, GROUP, LEVELS,
 };

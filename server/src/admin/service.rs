@@ -14,11 +14,11 @@ use oarlock_sync::threads::Thread;
 
 use crate::admin::admission::{ADMIT, AdmitReply, MemberCheck};
 use crate::admin::reach::{Prober, REACH, ReachReply, ReachRequest, Unreachable};
-use crate::backup::{self, Backups, Begin, BeginGroup, BeginPart, Wanted};
 use crate::health::calls::HEALTH;
 use crate::health::gateways::GATEWAYS;
 use crate::reports::message::REPORT;
 use crate::reports::reporter::Reporter;
+use oarlock_backup::{self as backup, Backups, Begin, BeginGroup, BeginPart, Wanted};
 use oarlock_shards::admin::messages::{
     Ask, AskGroup, CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, ChangeRequest, ClusterLevels,
     ClusterStatus, GROUP, LEVELS, MemberReport, NodeLevels, REPLICA,

@@ -21,10 +21,10 @@ pub use self::address::{list_entries_in, parse_list_entry};
 pub use self::member::Member;
 pub use self::membership::{FixedMembers, ListedMembers, MemberSource, Membership};
 pub use self::tls::TlsConfig;
-pub use crate::backup::BackupConfig;
-use crate::backup::NodeConfig;
 use crate::error::Error;
 use crate::unix_socket::UnixSocketConfig;
+pub use oarlock_backup::BackupConfig;
+use oarlock_backup::NodeConfig;
 
 /// The configuration of a node. Create one with [`Config::new`], and set the fields that you need.
 ///

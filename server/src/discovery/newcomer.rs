@@ -11,11 +11,11 @@ use super::notice::Notice;
 use super::record::Record;
 use super::report::{NodeIdentity, Report, peer_of};
 use super::rules::{Circumstances, Obstacle, Step, next_step, stays_out};
-use crate::backup::schedule::objection_to_bootstrap;
 use crate::config::{Config, ListedMembers};
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::http::Startup;
+use oarlock_backup::schedule::objection_to_bootstrap;
 
 /// The pause between rounds while the node has waited for less than `EAGER_FOR`. After that it is `PAUSE`.
 const PAUSE_EAGER: Duration = Duration::from_millis(100);

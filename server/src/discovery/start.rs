@@ -23,12 +23,12 @@ use super::record::{Record, Store};
 use super::redirect::Redirects;
 use super::report::{NodeIdentity, Report};
 use super::rules::Obstacle;
-use crate::backup::bucket::unchecked::UncheckedBootstrap;
 use crate::config::{Config, ListedMembers, Member, address_for_others};
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::health::monitor::Monitor;
 use crate::http::Startup;
+use oarlock_backup::bucket::unchecked::UncheckedBootstrap;
 
 /// How often a node looks for its own address while the list lacks it.
 const LOOK_UP_PAUSE: Duration = Duration::from_millis(500);

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::finding::{Finding, Kind, Severity};
 use super::gateways::Gateway;
 use super::view::{FIRST, Resources};
-use crate::backup::schedule::restorable::Restorable;
+use oarlock_backup::schedule::restorable::Restorable;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Health {

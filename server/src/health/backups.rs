@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use super::finding::{Finding, Kind, Severity};
 use super::monitor::{Gauge, Notes};
 use super::rules::bucket::{LAGGING, SYMPTOMS, UNUSABLE_DESTINATION};
-use crate::backup::schedule::Schedule;
+use oarlock_backup::schedule::Schedule;
 use oarlock_sync::display::listed;
 
 /// If the archive lags by more than this, its disk is assumed to hang.

@@ -32,8 +32,8 @@ use super::trends::Trends;
 use super::view::{
     ClusterView, Contact, Integrity, Listing, MemberReport, NodeReport, Resources, StopStage,
 };
-use crate::backup::schedule::restorable::Restorable;
-use crate::backup::schedule::rounds::Rounds;
+use oarlock_backup::schedule::restorable::Restorable;
+use oarlock_backup::schedule::rounds::Rounds;
 
 /// At most this many health requests wait for the next round. Additional ones are answered from the last round.
 const ASKERS_MAX: usize = 64;

@@ -12,9 +12,9 @@ use prometheus_client::metrics::MetricType;
 use super::message::{Request, Response, exchange};
 use super::routes::UNAVAILABLE;
 use super::{connections, listen, metrics};
-use crate::backup::restore::Status;
 use crate::error::Error;
 use crate::health::finding::capitalized;
+use oarlock_backup::restore::Status;
 
 /// The values that one scrape reports.
 #[derive(Debug)]

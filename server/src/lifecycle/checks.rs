@@ -6,10 +6,10 @@ use oarlock_node::StartError;
 use oarlock_storage::DiskPersister;
 
 use super::memory::check_memory;
-use crate::backup::bucket::Bucket;
-use crate::backup::{NO_NODE, restore_command};
 use crate::config::Config;
 use crate::error::Error;
+use oarlock_backup::bucket::Bucket;
+use oarlock_backup::{NO_NODE, restore_command};
 
 pub(super) fn before_start(config: &Config) -> Result<(), Error> {
     check_memory()?;

@@ -11,11 +11,11 @@ use oarlock_storage::{BootstrapPermit, DiskOptions, DiskPersister};
 
 use super::member_list::MemberList;
 use crate::admin::join::{self, Caller};
-use crate::backup::bucket::unchecked::UncheckedBootstrap;
-use crate::backup::schedule::{Schedule, objection_to_bootstrap};
 use crate::capacity::Meter;
 use crate::config::{Config, FixedMembers};
 use crate::error::Error;
+use oarlock_backup::bucket::unchecked::UncheckedBootstrap;
+use oarlock_backup::schedule::{Schedule, objection_to_bootstrap};
 
 /// Builds the options with which node `own` binds its peer address and opens its directory. A joining node may contact
 /// the cluster here, to learn the cluster's id.

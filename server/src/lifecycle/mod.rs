@@ -50,8 +50,6 @@ use crate::admin::reach::Prober;
 use crate::admin::service::NodeService;
 use crate::admin::usage::UsageService;
 use crate::admin::writes::WriteCounter;
-use crate::backup::schedule::rounds::Rounds;
-use crate::backup::schedule::{self, Schedule};
 use crate::capacity::Meter;
 use crate::config::{Config, Member, address_or_port};
 use crate::error::Error;
@@ -62,6 +60,8 @@ use crate::reports;
 use crate::reports::reporter::Reporter;
 use crate::tls::Tls;
 use crate::unix_socket;
+use oarlock_backup::schedule::rounds::Rounds;
+use oarlock_backup::schedule::{self, Schedule};
 
 /// Runs a node until `handle` stops it, or until it cannot go on.
 #[expect(

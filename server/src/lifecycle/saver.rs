@@ -14,11 +14,11 @@ use oarlock_rpc::{End, Router};
 use oarlock_shards::node::{Replayed, ShardedNode};
 use oarlock_storage::inspect::{Salvage, Scratch};
 
-use crate::backup::copy::copy;
-use crate::backup::export::write_rdb;
-use crate::backup::incomplete::Incomplete;
-use crate::backup::schedule::LocalEnd;
-use crate::backup::source::{Source, TIME_LIMIT};
+use oarlock_backup::copy::copy;
+use oarlock_backup::export::write_rdb;
+use oarlock_backup::incomplete::Incomplete;
+use oarlock_backup::schedule::LocalEnd;
+use oarlock_backup::source::{Source, TIME_LIMIT};
 
 /// The free disk space that an export requires, as a multiple of the data size. It covers the backup, the RDB file and
 /// the node's own snapshots.

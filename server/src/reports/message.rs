@@ -7,10 +7,10 @@
 use oarlock_rpc::Method;
 use serde::{Deserialize, Serialize};
 
-use crate::backup::archive::gaps::ArchiveReport;
-use crate::backup::schedule::turn::ScheduleState;
 use crate::health::view::NodeReport;
 use crate::tls::address::TlsAddress;
+use oarlock_backup::archive::gaps::ArchiveReport;
+use oarlock_backup::schedule::turn::ScheduleState;
 
 /// Asks a node for its report.
 pub(crate) const REPORT: Method = Method::urgent("Node.Report");

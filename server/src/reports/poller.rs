@@ -17,11 +17,11 @@ use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End, Method};
 
 use super::message::{self, REPORT};
-use crate::backup::schedule::rounds::{Round, RoundNumber};
-use crate::backup::schedule::turn::ScheduleState;
 use crate::health::peers::Peers;
 use crate::health::view::FIRST;
 use crate::tls::address::TlsAddress;
+use oarlock_backup::schedule::rounds::{Round, RoundNumber};
+use oarlock_backup::schedule::turn::ScheduleState;
 
 /// The components of this node that consume the other nodes' reports.
 pub(super) struct Consumers {

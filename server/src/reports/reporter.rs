@@ -5,9 +5,9 @@ use std::sync::Arc;
 use oarlock_rpc::{Completion, Service, UnknownMethod};
 
 use super::message::{self, REPORT, Sections};
-use crate::backup::schedule::Schedule;
 use crate::health::monitor::Monitor;
 use crate::tls::address::TlsAddress;
+use oarlock_backup::schedule::Schedule;
 
 /// The components of a node from which its report is built.
 pub(crate) struct Reporter {

@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 
 use super::message::{self, Sections};
 use super::poller::{Consumers, Poller};
-use crate::backup::schedule::rounds::{Round, Rounds};
-use crate::backup::schedule::turn::{Activity, ScheduleState};
 use crate::health::peers::Peers;
 use crate::health::view::{Contact, FIRST, NodeReport};
 use crate::tls::address::TlsAddress;
+use oarlock_backup::schedule::rounds::{Round, Rounds};
+use oarlock_backup::schedule::turn::{Activity, ScheduleState};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -10,9 +10,9 @@ use oarlock_sync::threads::Thread;
 
 use super::poller::{Consumers, Poller};
 use super::reporter::Reporter;
-use crate::backup::schedule::rounds::Rounds;
 use crate::health::monitor::Monitor;
 use crate::tls::address::TlsAddress;
+use oarlock_backup::schedule::rounds::Rounds;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 

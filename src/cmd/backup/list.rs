@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use anyhow::ensure;
+use oarlock_backup::restore::Sources;
+use oarlock_backup::restore::survey::{Backup, Survey, survey};
 use oarlock_cli::output::{remark, say};
 use oarlock_cli::table::aligned;
 use oarlock_migrate::backup::bucket::BucketArgs;
 use oarlock_migrate::backup::groups::scratch_beside;
-use oarlock_server::backup::restore::Sources;
-use oarlock_server::backup::restore::survey::{Backup, Survey, survey};
 use serde_json::json;
 
 use super::observer::TerminalObserver;

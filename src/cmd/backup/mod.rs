@@ -6,12 +6,12 @@ pub(crate) mod survivors;
 
 use std::path::{Path, PathBuf};
 
+use oarlock_backup::bucket::Bucket;
+use oarlock_backup::incomplete::Incomplete;
+use oarlock_backup::readers::admit_within_umask;
 use oarlock_cli::output::{program, remark, say};
 use oarlock_migrate::backup::bucket::BucketArgs;
 use oarlock_migrate::backup::{Attempt, NodeArgs};
-use oarlock_server::backup::bucket::Bucket;
-use oarlock_server::backup::incomplete::Incomplete;
-use oarlock_server::backup::readers::admit_within_umask;
 
 use crate::cmd::shared::shell::quoted;
 

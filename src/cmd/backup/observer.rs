@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use oarlock_backup::restore::Observer;
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
-use oarlock_server::backup::restore::Observer;
 
 /// The results of intermediate steps are printed only once the work has run for this long.
 const QUIET_TIME: Duration = Duration::from_secs(5);

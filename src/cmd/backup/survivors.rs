@@ -10,13 +10,13 @@ use std::sync::Arc;
 use anyhow::{bail, ensure};
 use oarlock::storage::inspect::{Salvage, Scratch};
 use oarlock::storage::{DiskPersister, StorageError};
+use oarlock_backup::NO_NODE;
+use oarlock_backup::restore::fencing_floor;
 use oarlock_cli::output::remark;
 use oarlock_kvserver::Level;
 use oarlock_kvserver::sharding::{Action, RequestReader};
 use oarlock_migrate::backup::groups::{describe_slots, failed, read_groups};
 use oarlock_raft::{NewClusterError, PeerId, first_of_new_cluster};
-use oarlock_server::backup::NO_NODE;
-use oarlock_server::backup::restore::fencing_floor;
 use oarlock_shards::node::{FIRST, Replayed, group_dirs};
 use oarlock_shards::{GroupId, Slots};
 

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use oarlock::storage::inspect::{self, Record};
 use oarlock::storage::{DiskPersister, Entry};
+use oarlock_backup::restore::survey::archived_entries;
+use oarlock_backup::restore::{Observer as _, Sources};
 use oarlock_cli::output::{self, remark};
 use oarlock_kvserver::sharding::{Action, RequestReader};
 use oarlock_migrate::backup::Attempt;
 use oarlock_migrate::backup::bucket::{BucketArgs, fetch};
 use oarlock_raft::PeerId;
-use oarlock_server::backup::restore::survey::archived_entries;
-use oarlock_server::backup::restore::{Observer as _, Sources};
 use oarlock_shards::GroupId;
 
 use super::each_group::for_each_group;

@@ -2,8 +2,8 @@
 
 use std::io::{self, Write};
 
+use oarlock_backup::restore::Moment;
 use oarlock_kvserver::sharding::LoggedRequest;
-use oarlock_server::backup::restore::Moment;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::logged::visit_commands;
 use serde::Serialize;

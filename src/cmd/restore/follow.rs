@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use oarlock::storage::inspect::Scratch;
-use oarlock_cli::output::remark;
-use oarlock_server::backup;
-use oarlock_server::backup::bucket::Bucket;
-use oarlock_server::backup::incomplete::Incomplete;
-use oarlock_server::backup::restore::{
+use oarlock_backup as backup;
+use oarlock_backup::bucket::Bucket;
+use oarlock_backup::incomplete::Incomplete;
+use oarlock_backup::restore::{
     IDLE_MAX, Moment, Observer as _, Progress, Sources, Standby, Status,
 };
+use oarlock_cli::output::remark;
 use oarlock_sync::threads::Thread;
 
 use super::promote::Trigger;

@@ -11,16 +11,14 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use oarlock::storage::Identity;
+use oarlock_backup::bucket::{Bucket, Marker};
+use oarlock_backup::incomplete::Incomplete;
+use oarlock_backup::restore::{FirstNode, Moment, Restored, Sources, Status, Until, replay};
 use oarlock_cli::address::check_address;
 use oarlock_cli::output::{remark, say};
 use oarlock_migrate::backup::bucket::BucketArgs;
 use oarlock_migrate::backup::groups::scratch_beside;
 use oarlock_migrate::backup::{Attempt, for_tool};
-use oarlock_server::backup::bucket::{Bucket, Marker};
-use oarlock_server::backup::incomplete::Incomplete;
-use oarlock_server::backup::restore::{
-    FirstNode, Moment, Restored, Sources, Status, Until, replay,
-};
 use oarlock_server::serve_standby_http;
 
 use self::follow::{Find, follow, wait_for_source};

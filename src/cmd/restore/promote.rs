@@ -20,9 +20,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use oarlock_backup::incomplete::Incomplete;
+use oarlock_backup::restore::Observer as _;
 use oarlock_cli::output::{remark, say};
-use oarlock_server::backup::incomplete::Incomplete;
-use oarlock_server::backup::restore::Observer as _;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::cmd::backup::observer::TerminalObserver;

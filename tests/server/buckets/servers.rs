@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use oarlock_backup::bucket::Bucket;
 use oarlock_processes::{Process, Proxy, Route, loopback};
 use oarlock_server::BucketOptions;
-use oarlock_server::backup::bucket::Bucket;
 use parking_lot::Mutex;
 
 use crate::support::processes::{free_ports, wait_for};

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
+use oarlock_backup::incomplete::Incomplete;
+use oarlock_backup::source::release;
+use oarlock_backup::{self as backup, disk_error};
 use oarlock_cli::signals;
 use oarlock_rpc::End;
-use oarlock_server::backup::incomplete::Incomplete;
-use oarlock_server::backup::source::release;
-use oarlock_server::backup::{self, disk_error};
 use oarlock_sync::threads::Thread;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use oarlock_backup::bucket::{Bucket, fetch_backup, refuse_copy_of_bucket};
 use oarlock_cli::exit::{Failure, WRONG_USAGE};
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_server::BucketOptions;
-use oarlock_server::backup::bucket::{Bucket, fetch_backup, refuse_copy_of_bucket};
 
 use super::groups::scratch_beside;
 

@@ -5,6 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use oarlock_backup as backup;
+use oarlock_backup::bucket::Bucket;
+use oarlock_backup::bucket::upload::back_up_by_hand;
+use oarlock_backup::copy::{self, Copied, Summary};
+use oarlock_backup::source::{PIECE_TIMEOUT, STATUS_TIMEOUT, Source, TIME_LIMIT};
 use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode, Connector};
 use oarlock_cli::duration;
 use oarlock_cli::exit::NoAnswer;
@@ -12,11 +17,6 @@ use oarlock_cli::output::remark;
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_rpc::End;
 use oarlock_rpc::tcp::{self, TcpEnd};
-use oarlock_server::backup;
-use oarlock_server::backup::bucket::Bucket;
-use oarlock_server::backup::bucket::upload::back_up_by_hand;
-use oarlock_server::backup::copy::{self, Copied, Summary};
-use oarlock_server::backup::source::{PIECE_TIMEOUT, STATUS_TIMEOUT, Source, TIME_LIMIT};
 use oarlock_shards::admin::messages::{self, ClusterStatus};
 
 use super::attempt::Attempt;

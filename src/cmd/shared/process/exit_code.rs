@@ -1,13 +1,13 @@
 //! Chooses the program's exit code for an error.
 
 use oarlock::StartError;
+use oarlock_backup as backup;
 use oarlock_cli::exit::{
     FAILED, Failure, NO_ANSWER, NoAnswer, UNKNOWN_RESULT, USELESS_TO_RESTART, UnknownResult,
     UselessToRestart,
 };
 use oarlock_kvserver::UnknownLevel;
 use oarlock_raft::{OpenError, Stopped};
-use oarlock_server::backup;
 use oarlock_storage::StorageError;
 
 /// The exit code for `error`.

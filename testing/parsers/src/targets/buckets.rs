@@ -5,8 +5,8 @@
 //! marker [`UNSEALED`], the remaining bytes are used as the log entries of one block. The target then wraps them in a
 //! block with valid checksums, which the fuzzer could not guess.
 
+use oarlock_backup::bucket::read_object;
 use oarlock_rpc::codec;
-use oarlock_server::backup::bucket::read_object;
 use oarlock_storage::{Entry, EntryId};
 
 const UNSEALED: &[u8] = b"!";

@@ -12,9 +12,9 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use std::{fs, thread};
 
+use oarlock_backup::restore::Moment;
 use oarlock_kernel::{elapsed, true_wall_time};
 use oarlock_server::BucketOptions;
-use oarlock_server::backup::restore::Moment;
 use parking_lot::Mutex;
 
 use super::features::Feature;

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle, sleep};
 use std::time::Duration;
 
+use oarlock_backup::Error;
+use oarlock_backup::restore::{FirstNode, Sources, Standby, Until};
 use oarlock_kernel::{Host, elapsed};
-use oarlock_server::backup::Error;
-use oarlock_server::backup::restore::{FirstNode, Sources, Standby, Until};
 use oarlock_storage::inspect::Scratch;
 
 use super::chain::Chain;

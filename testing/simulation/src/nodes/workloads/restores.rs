@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use oarlock_server::backup::Error;
-use oarlock_server::backup::restore::{FirstNode, Observer, Sources, Until, replay};
+use oarlock_backup::Error;
+use oarlock_backup::restore::{FirstNode, Observer, Sources, Until, replay};
 use oarlock_storage::inspect::Scratch;
 
 use super::chain::Chain;
