@@ -8,6 +8,7 @@
 #[expect(dead_code, reason = "this bench has its table on a page of its own")]
 mod document;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 use std::sync::Arc;
@@ -224,7 +225,7 @@ fn times_of_start(count: usize, medium: Medium) -> Vec<Duration> {
     times_of(count, || {
         let started = leader.start(vec![7; COMMAND_BYTES]);
         let message = applied.recv_timeout(WAIT_TIMEOUT).expect("a leader commits");
-        assert!(matches!(message, ApplyMsg::Command { index, .. } if index == started.index));
+        assert_matches!(message, ApplyMsg::Command { index, .. } if index == started.index);
     })
 }
 

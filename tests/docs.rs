@@ -139,7 +139,7 @@ fn paths_in_code_spans_exist() {
         for path in words.filter(|word| looks_like_path(word)) {
             // In a student's crate, the labs' library is in the folder `suites`. That folder does
             // not exist in this repository, so ignore the prefix.
-            let path = path.strip_prefix("suites/").unwrap_or(&path);
+            let path = path.trim_prefix("suites/");
             if !repository.iter().any(|existing| existing.ends_with(path)) {
                 missing.push(format!("{}: {path}", page.display()));
             }

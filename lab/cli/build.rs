@@ -50,7 +50,7 @@ fn add(source: &Path, place: &Path, files: &mut Files) -> io::Result<()> {
         // Strip the suffix `.in`. Files such as `Cargo.toml.in` have it so that cargo and git do
         // not interpret them while they are in this repository.
         let place = place.to_string_lossy();
-        files.push((place.strip_suffix(".in").unwrap_or(&place).to_owned(), read(source)?));
+        files.push((place.trim_suffix(".in").to_owned(), read(source)?));
         return Ok(());
     }
 

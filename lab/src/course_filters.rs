@@ -64,7 +64,7 @@ impl CourseFilters {
 
     /// Returns the filters that select the tests which `name`, in the course's spelling, refers to.
     fn tests_named(&self, name: &str, tests: &[String]) -> Result<Vec<String>, String> {
-        let wanted = name.strip_prefix("Test").unwrap_or(name).to_lowercase();
+        let wanted = name.trim_prefix("Test").to_lowercase();
         let alias = self.aliases.iter().find(|(part, _)| *part == wanted);
         let wanted = alias.map_or(wanted, |(_, substring)| substring.replace('_', ""));
         let meant: Vec<_> =
@@ -91,7 +91,7 @@ fn arguments() -> Vec<String> {
     if all.is_empty() {
         // With musl, the standard library receives the arguments only when `main` starts.
         let line = fs::read("/proc/self/cmdline").unwrap_or_default();
-        let words = line.strip_suffix(b"\0").unwrap_or(&line).split(|&byte| byte == 0);
+        let words = line.trim_suffix(b"\0").split(|&byte| byte == 0);
         all = words.map(|word| OsString::from_vec(word.to_vec())).collect();
     }
     all.iter().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect()

@@ -4,7 +4,6 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The settings of a peer. All peers of a cluster should use the same.
-#[expect(clippy::struct_excessive_bools, reason = "independent switches, not a state")]
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How often a leader sends a heartbeat to a follower when it has no entries to send.

@@ -266,6 +266,8 @@ impl SnapshotWriter for MemoryWriter {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::{EntryId, HardState};
 
@@ -312,7 +314,7 @@ mod tests {
         let mut persister = MemoryPersister::new();
         persister.set_room(MemoryRoom::NoEntries);
         let error = persister.persist(&append(1)).unwrap_err();
-        assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
+        assert_matches!(error, StorageError::NoSpace { .. }, "{error}");
         let vote = Batch { entries: Vec::new(), ..append(1) };
         persister.persist(&vote).unwrap();
         persister.set_room(MemoryRoom::Reserve);

@@ -1,6 +1,7 @@
 //! The calls on a node besides commands and reads: membership changes, leadership, snapshots and
 //! status.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
@@ -34,7 +35,7 @@ fn any_node_can_request_a_membership_change() {
     let adds = Change::default().adding(fourth, address);
     assert!(asked.change_membership(&adds, LONG).unwrap().is_voter(fourth));
     let none = asked.change_membership(&Change::default().adding(PeerId(5), ""), Duration::ZERO);
-    assert!(matches!(none, Err(ChangeError::TimedOut { .. } | ChangeError::NotLeader { .. })));
+    assert_matches!(none, Err(ChangeError::TimedOut { .. } | ChangeError::NotLeader { .. }));
     let removes = Change::default().removing(leader);
     let configuration = asked.change_membership(&removes, LONG).unwrap();
     assert!(configuration.is_retired(leader) && configuration.voters().len() == 3);
@@ -92,7 +93,7 @@ fn a_snapshot_is_taken_when_it_is_asked_for() {
     }
     let node = &cluster.nodes[&PeerId(1)];
     node.stop();
-    assert!(matches!(node.replicated().take_snapshot(LONG), Err(TakeSnapshotError::Stopped(_))));
+    assert_matches!(node.replicated().take_snapshot(LONG), Err(TakeSnapshotError::Stopped(_)));
 }
 
 #[virtual_time::test]

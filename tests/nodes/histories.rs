@@ -1,5 +1,6 @@
 //! Restores and recoveries with a state machine whose database stores only its applied index, and no history id.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -74,7 +75,7 @@ fn a_restored_node_refuses_a_database_with_commands_that_the_backup_lacks() {
     restore(dir("backup"), dir("new"), PeerId(3), ADDRESS).unwrap();
     for database in [&later, &foreign] {
         let error = start(&dir("new"), 3, database).unwrap_err();
-        assert!(matches!(error, StartError::Open(_)), "{error}");
+        assert_matches!(error, StartError::Open(_), "{error}");
         assert!(error.to_string().contains("start with an empty database"), "{error}");
     }
     for _ in 0..2 {
@@ -108,7 +109,7 @@ fn a_recovered_node_keeps_its_database_and_refuses_one_that_is_ahead() {
 
     let last = recover(&dir, PeerId(2), ADDRESS).unwrap().last_entry;
     let ahead = Database(Arc::new(Mutex::new((last.index + 1, "abcd".to_owned()))));
-    assert!(matches!(start(&dir, 2, &ahead), Err(StartError::Open(_))));
+    assert_matches!(start(&dir, 2, &ahead), Err(StartError::Open(_)));
     assert_eq!(text(&start(&dir, 2, &own).unwrap()), "abc");
 }
 
@@ -126,7 +127,7 @@ fn recovering_a_backup_or_an_unused_restored_directory_admits_no_foreign_databas
     restore(dir("backup"), dir("restored"), PeerId(3), ADDRESS).unwrap();
     for name in ["restored", "backup"] {
         recover(dir(name), PeerId(4), ADDRESS).unwrap();
-        assert!(matches!(start(&dir(name), 4, &foreign), Err(StartError::Open(_))), "{name}");
+        assert_matches!(start(&dir(name), 4, &foreign), Err(StartError::Open(_)), "{name}");
         assert_eq!(text(&start(&dir(name), 4, &Database::default()).unwrap()), "abc", "{name}");
     }
 }

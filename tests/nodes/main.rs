@@ -15,6 +15,7 @@ mod strict_bootstrap;
 mod verify;
 mod waits;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -157,7 +158,7 @@ fn errors_are_the_same_at_every_node() {
     let cluster = Cluster::<Account>::start();
     for node in cluster.nodes.values() {
         let error = node.submit(&Change::Note("x".repeat(1 << 20))).unwrap_err();
-        assert!(matches!(error, SubmitError::Encode(_)), "{error}");
+        assert_matches!(error, SubmitError::Encode(_), "{error}");
         let panics = || drop(node.read(|_| panic!("a read")));
         assert!(catch_unwind(AssertUnwindSafe(panics)).is_err());
         assert_eq!(node.submit(&Change::Put(0)), Ok(Ok(0)), "it lives on");
@@ -238,13 +239,13 @@ fn without_a_majority_a_command_has_no_effect_and_says_so() {
     }
     let soon = || Instant::now() + Duration::from_millis(700);
     let refused = last.submit_until(&Change::Put(1), soon()).unwrap_err();
-    assert!(matches!(refused, SubmitError::NotLeader { .. }), "{refused}");
+    assert_matches!(refused, SubmitError::NotLeader { .. }, "{refused}");
     assert!(refused.to_string().contains("a majority of the members"), "{refused}");
     assert!(!refused.may_have_taken_effect());
     assert_eq!(last.read_until(|account| account.0, soon()), Err(ReadError::TimedOut));
     last.stop();
-    assert!(matches!(last.submit(&Change::Put(1)), Err(SubmitError::Stopped { id: None, .. })));
-    assert!(matches!(last.read(|account| account.0), Err(ReadError::Stopped(_))));
+    assert_matches!(last.submit(&Change::Put(1)), Err(SubmitError::Stopped { id: None, .. }));
+    assert_matches!(last.read(|account| account.0), Err(ReadError::Stopped(_)));
 }
 
 #[virtual_time::test]

@@ -1,6 +1,7 @@
 //! Mistakes of a program that embeds Oarlock: no call, type or size stops a cluster permanently,
 //! and each error says whether the command took effect.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
@@ -144,7 +145,7 @@ fn bytes_that_no_state_machine_wrote_do_not_get_into_its_log() {
         let started = node.replicated().raft().start(*b"junk");
         assert!(!started.is_leader && node.status().last_index == before, "{started:?}");
         let refused = node.replicated().raft().snapshot(1, b"junk");
-        assert!(matches!(refused, Err(SnapshotError::StateMachine(_))), "{refused:?}");
+        assert_matches!(refused, Err(SnapshotError::StateMachine(_)));
         assert_eq!(texts_of(&node).len(), round);
     }
 }
@@ -156,7 +157,7 @@ fn a_command_that_cannot_be_decoded_is_refused_at_every_node() {
     for node in cluster.nodes.values() {
         for edit in [Edit::Styled { colour: None }, any("null"), any("[1, {\"a\": 2.5}]")] {
             let error = node.submit(&edit).expect_err("no node could read it");
-            assert!(matches!(error, SubmitError::Encode(_)), "{edit:?}: {error}");
+            assert_matches!(error, SubmitError::Encode(_), "{edit:?}: {error}");
             assert!(!error.may_have_taken_effect() && !error.is_retry_useful());
             assert!(error.to_string().contains("skip_serializing_if"), "{error}");
         }
@@ -171,7 +172,7 @@ fn a_command_that_cannot_be_decoded_is_refused_at_every_node() {
         .submit_all_with(&edits, move |nth, answer| sender.send((nth, answer)).unwrap());
     let mut answers: Vec<_> = answers.iter().take(3).collect();
     answers.sort_by_key(|(nth, _)| *nth);
-    assert!(matches!(&answers[..], [(0, Ok(_)), (1, Err(SubmitError::Encode(_))), (2, Ok(_))]));
+    assert_matches!(&answers[..], [(0, Ok(_)), (1, Err(SubmitError::Encode(_))), (2, Ok(_))]);
     assert_eq!(node.read(|machine| machine.texts.len()), Ok(2));
 }
 
@@ -265,7 +266,7 @@ fn a_node_whose_state_machine_panicked_can_be_dropped_and_says_why_it_stopped() 
     let node = alone(dir.path(), Texts::default()).unwrap();
     node.submit(&Edit::Add("a".to_owned())).unwrap();
     let error = node.submit(&Edit::Panic).unwrap_err();
-    assert!(matches!(error, SubmitError::Stopped { id: Some(_), .. }), "{error}");
+    assert_matches!(error, SubmitError::Stopped { id: Some(_), .. }, "{error}");
     assert!(error.to_string().contains("this edit is not finished"), "{error}");
     let stopped = node.replicated().raft().stopped().expect("it has stopped").to_string();
     assert!(stopped.contains("this edit is not finished"), "{stopped}");
@@ -288,7 +289,7 @@ fn a_node_that_loses_a_thread_of_its_network_stops_alone_and_names_the_thread() 
     assert!(stopped.starts_with(&format!("thread rpc{}-", leader.0)), "{stopped}");
     assert!(stopped.ends_with("panicked: on purpose"), "{stopped}");
     let error = node.submit(&Edit::Add("a".to_owned())).unwrap_err();
-    assert!(matches!(error, SubmitError::Stopped { .. }), "{error}");
+    assert_matches!(error, SubmitError::Stopped { .. }, "{error}");
 
     let other = &cluster.nodes[&others[0]];
     wait("no other leader", || other.replicated().leader().1.is_some_and(|now| now != leader));

@@ -1,5 +1,6 @@
 //! Nodes on a transport of the test's own, which can lose chosen calls and replies.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -113,10 +114,10 @@ fn a_learner_votes_only_once_a_change_adds_it() {
         );
     }
     for (id, address) in [(SPARE, "elsewhere"), (VOTER, "first")] {
-        assert!(matches!(
+        assert_matches!(
             asked.add_learner(id, address, LONG),
             Err(ChangeError::OtherAddress { .. })
-        ));
+        );
     }
 
     let promoted = asked.change_membership(&Change::default().adding(SPARE, "third"), LONG);
@@ -135,7 +136,7 @@ fn a_stale_read_needs_no_majority() {
     all[&VOTER].stop();
     assert_eq!(learner.read_until(|account| account.0, soon()), Err(ReadError::TimedOut));
     assert_eq!(learner.read_stale(|account| account.0), Ok(7));
-    assert!(matches!(all[&VOTER].read_stale(|_| ()), Err(ReadError::Stopped(_))));
+    assert_matches!(all[&VOTER].read_stale(|_| ()), Err(ReadError::Stopped(_)));
 }
 
 #[virtual_time::test]
@@ -151,10 +152,10 @@ fn a_command_with_an_unknown_outcome_can_be_retried_at_any_node_and_takes_effect
         };
         let saved = codec::encode(&in_doubt).unwrap();
         let in_doubt = || codec::decode::<InDoubt<_>>(&saved).unwrap();
-        assert!(matches!(
+        assert_matches!(
             all[&SPARE].repeat_until(in_doubt(), soon()),
             Err(ExecuteError::InDoubt(_))
-        ));
+        );
         wait_for("the first attempt", || (learner.read(|it| it.0) == Ok(early)).then_some(()));
 
         *loss.lock() = None;
@@ -166,9 +167,9 @@ fn a_command_with_an_unknown_outcome_can_be_retried_at_any_node_and_takes_effect
             assert_eq!(all[&id].repeat(in_doubt()).unwrap(), Ok(answer));
         }
         assert_eq!(learner.read(|account| account.0), Ok(LATER + 5));
-        assert!(matches!(
+        assert_matches!(
             all[&SPARE].execute_until(Put(1), soon()),
             Err(ExecuteError::NotExecuted(_))
-        ));
+        );
     }
 }

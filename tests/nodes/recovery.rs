@@ -1,5 +1,6 @@
 //! Backups, restores, and recovery of a cluster from the node that survives the loss of a majority.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -64,11 +65,11 @@ fn a_survivor_becomes_a_cluster_that_grows_again() {
 
     let address = free_address();
     let running = recover(dir_of(survivor), FIRST, &address);
-    assert!(matches!(running, Err(RecoveryError::Storage(StorageError::InUse { .. }))));
+    assert_matches!(running, Err(RecoveryError::Storage(StorageError::InUse { .. })));
     cluster.nodes.clear();
     assert!(last_entry(dir_of(survivor)).unwrap() > last_entry(dir_of(lost[0])).unwrap());
     let used_id = recover(dir_of(survivor), lost[0], &address);
-    assert!(matches!(used_id, Err(RecoveryError::OldCluster(NewClusterError::Known { .. }))));
+    assert_matches!(used_id, Err(RecoveryError::OldCluster(NewClusterError::Known { .. })));
 
     let recovered = recover(dir_of(survivor), FIRST, &address).unwrap();
     assert_eq!(last_entry(recovered.old_dir.unwrap()).unwrap(), recovered.last_entry);
@@ -92,21 +93,21 @@ fn no_directory_is_overwritten_and_no_damaged_backup_is_restored() {
     node.backup(&backup).unwrap();
 
     let error = node.backup(&backup).unwrap_err();
-    assert!(matches!(error, BackupError::Storage(_)));
+    assert_matches!(error, BackupError::Storage(_));
     assert!(error.to_string().ends_with("directory not empty"), "{error}");
     let occupied = restore(&backup, &own, FIRST, &free_address());
-    assert!(matches!(occupied, Err(RecoveryError::Storage(_))), "{occupied:?}");
+    assert_matches!(occupied, Err(RecoveryError::Storage(_)));
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "nothing was written");
 
     for file in fs::read_dir(&backup).unwrap().map(|entry| entry.unwrap().path()) {
         let mut bytes = fs::read(&file).unwrap();
-        if let Some(at) = bytes.windows(6).position(|it| it == b"needle") {
+        if let Some(at) = bytes.array_windows().position(|it| it == b"needle") {
             bytes[at] ^= 1;
             fs::write(&file, bytes).unwrap();
         }
     }
     let damaged = restore(&backup, &restored, FIRST, &free_address());
-    assert!(matches!(damaged, Err(RecoveryError::Damaged { .. })), "{damaged:?}");
+    assert_matches!(damaged, Err(RecoveryError::Damaged { .. }));
     assert!(!restored.exists());
 }
 
@@ -132,9 +133,9 @@ fn a_backup_without_its_end_and_a_diverged_directory_are_refused() {
         }
     }
     let torn = restore(&backup, &restored, FIRST, &free_address());
-    assert!(matches!(torn, Err(RecoveryError::Damaged { .. })), "{torn:?}");
+    assert_matches!(torn, Err(RecoveryError::Damaged { .. }));
 
     fs::write(own.join("DIVERGED"), "").unwrap();
     let diverged = recover(&own, FIRST, &free_address());
-    assert!(matches!(diverged, Err(RecoveryError::Diverged { .. })), "{diverged:?}");
+    assert_matches!(diverged, Err(RecoveryError::Diverged { .. }));
 }

@@ -1,5 +1,6 @@
 //! Nodes compare the states of an embedder's state machine, and a diverged node stops serving.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
@@ -81,7 +82,7 @@ fn a_leader_that_diverges_is_found_in_the_background_and_serves_no_more_also_aft
     let node = &cluster.nodes[&odd];
     assert!(node.replicated().consistency().is_diverged);
     assert_eq!(node.status().trouble, Some(HealthIssue::Diverged));
-    assert!(matches!(node.read(|_| ()), Err(ReadError::NotLeader { .. })));
+    assert_matches!(node.read(|_| ()), Err(ReadError::NotLeader { .. }));
     node.execute(Change::Put(1)).expect("its commands go to the leader");
 }
 

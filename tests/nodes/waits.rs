@@ -1,5 +1,6 @@
 //! Callers that wait for the state, at the leader and at followers.
 
+use std::assert_matches;
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -88,7 +89,7 @@ fn a_wait_outlasts_its_leader_and_ends_when_its_node_stops() {
     assert_eq!(wait_while(node, 1, put_at_next_leader), Ok(Some(1)));
 
     let began = Instant::now();
-    assert!(matches!(wait_while(node, 2, || node.stop()), Err(ReadError::Stopped(_))));
+    assert_matches!(wait_while(node, 2, || node.stop()), Err(ReadError::Stopped(_)));
     assert!(began.elapsed() < LONG);
 }
 

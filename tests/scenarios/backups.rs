@@ -154,7 +154,7 @@ fn one_node_makes_each_scheduled_backup_and_only_old_scheduled_ones_are_removed(
 
     let mut made: Vec<_> = (1..=3).flat_map(|id| made_by(&nodes, id)).collect();
     made.sort();
-    assert!(made.windows(2).all(|pair| pair[0] != pair[1]), "one for each second: {made:?}");
+    assert!(made.array_windows().all(|[a, b]| a != b), "one for each second: {made:?}");
     assert!(!Path::new(&made[0]).exists() && foreign.exists(), "{made:?}");
     run_ok(&["log", "verify", made.last().unwrap()]);
     for id in 1..=3 {

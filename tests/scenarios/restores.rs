@@ -1,5 +1,6 @@
 //! Point-in-time recovery, as `docs/operate/backups.md` describes it.
 
+use std::assert_matches;
 use std::cell::{Cell, RefCell};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -166,7 +167,7 @@ fn lose_archive(nodes: &Nodes, backup_dir: &str) {
     redis.set::<_, _, ()>("key", "marker").unwrap();
     let archive =
         fs::read_dir(backup_dir).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
-    let has_marker = |bytes: &Vec<u8>| bytes.windows(6).any(|it| it == b"marker");
+    let has_marker = |bytes: &Vec<u8>| bytes.array_windows().any(|it| it == b"marker");
     wait_for("each node has archived the marker", || {
         let files = fs::read_dir(archive.join("group-1"))
             .unwrap()
@@ -450,7 +451,7 @@ fn a_refused_group_removal_does_not_extend_the_restorable_time_range() {
     let node = TcpEnd::connect(EndOptions::client(nodes.client_addr(1))).unwrap();
     let removal = GroupsCall(Some((1, GroupChange::Remove(GroupId(2)))));
     let reply = ask(&node, GROUPS_CALL, &removal, Instant::now() + PATIENCE);
-    assert!(matches!(reply, Ok(Some(GroupsReply(Err(_))))));
+    assert_matches!(reply, Ok(Some(GroupsReply(Err(_)))));
 
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
     wait_until_restorable(&backup_dir);

@@ -1,6 +1,7 @@
 //! Runs whole nodes inside the test's process, through the library. They start, stop and restart
 //! without the `oarlock` executable.
 
+use std::assert_matches;
 use std::fs::Permissions;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -178,7 +179,7 @@ fn a_node_that_fails_to_start_says_why_and_keeps_nothing() {
     config.http_addr = free_addrs(1).pop();
 
     let error = Server::start(config.clone()).unwrap_err();
-    assert!(matches!(error, Error::Start(StartError::Listen { .. })), "{error}");
+    assert_matches!(error, Error::Start(StartError::Listen { .. }), "{error}");
     assert!(!error.is_restart_useless());
 
     // Restart on other ports. The occupied port may not be free yet, because a child process that
@@ -202,7 +203,7 @@ fn a_handle_stops_a_node_for_which_another_thread_waits() {
     let waiter = std::thread::spawn(|| server.wait());
     handle.stop();
     waiter.join().unwrap().unwrap();
-    assert!(matches!(Server::start_with(lone(dir.path()), handle), Err(Error::Config(_))));
+    assert_matches!(Server::start_with(lone(dir.path()), handle), Err(Error::Config(_)));
 }
 
 #[test]
@@ -234,10 +235,8 @@ fn a_node_verifies_its_backups_without_the_program() {
     let mut on_backup = lone(dir.path());
     on_backup.dir = backup;
     let error = Server::start(on_backup).unwrap_err();
-    assert!(
-        matches!(&error, Error::Unusable(why) if why.contains("oarlock log new-cluster")),
-        "{error}"
-    );
+    assert_matches!(&error, Error::Unusable(why) if why.contains("oarlock log new-cluster"),
+        "{error}");
 }
 
 #[test]
@@ -308,7 +307,7 @@ fn a_wrong_configuration_is_refused_with_its_field_before_the_disk_is_touched() 
         let mut config = lone(dir.path());
         mistake(&mut config);
         let error = Server::start(config).unwrap_err();
-        assert!(matches!(&error, Error::Config(why) if why.contains(named)), "{named}: {error}");
+        assert_matches!(&error, Error::Config(why) if why.contains(named), "{named}: {error}");
         assert_eq!(dir.path().read_dir().unwrap().count(), 0, "{named}");
     }
 }

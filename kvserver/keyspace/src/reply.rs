@@ -3,6 +3,7 @@
 mod items;
 
 use std::fmt::Display;
+use std::fmt::NumBuffer;
 use std::iter;
 
 pub use self::items::{Items, Shape};
@@ -282,7 +283,7 @@ impl Writer<'_> {
                 self.line(b':', text);
             }
             Reply::Bulk(bytes) | Reply::Verbatim { text: bytes, .. } => self.bulk(bytes),
-            Reply::NullArray if !is_resp3 => self.header(b'*', -1),
+            Reply::NullArray if !is_resp3 => self.line(b'*', b"-1"),
             Reply::Null | Reply::NullArray => self.null(),
             Reply::Array(items) => self.list(Shape::Array, items),
             Reply::Set(items) => self.list(Shape::Set, items),
@@ -352,7 +353,7 @@ impl Writer<'_> {
 
     /// Writes an integer.
     pub fn integer(&mut self, number: i64) {
-        self.header(b':', number);
+        self.line(b':', number.format_into(&mut NumBuffer::new()).as_bytes());
     }
 
     /// Writes null.
@@ -395,8 +396,8 @@ impl Writer<'_> {
         }
     }
 
-    fn header(&mut self, type_byte: u8, number: impl itoa::Integer) {
-        self.line(type_byte, itoa::Buffer::new().format(number).as_bytes());
+    fn header(&mut self, type_byte: u8, len: usize) {
+        self.line(type_byte, len.format_into(&mut NumBuffer::new()).as_bytes());
     }
 
     fn line(&mut self, type_byte: u8, text: &[u8]) {

@@ -636,7 +636,7 @@ impl Settings {
     /// The settings that a node sends to a gateway that is logged in as `user`.
     ///
     /// They contain that user's permissions, but no password hashes, other users or function libraries. They also omit
-    /// `reserve-users`, which the node applies for the gateway, and which a gateway of release 0.4.0 cannot decode.
+    /// `reserve-users`, which the node applies for the gateway.
     #[doc(hidden)]
     #[must_use]
     pub fn for_gateway_of(self, user: &User) -> Self {

@@ -1,5 +1,6 @@
 //! The state machine without a cluster: requests, snapshots, the memory of sessions.
 
+use std::assert_matches;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -124,7 +125,7 @@ fn one_failed_operation_fails_alone() {
     };
     let answers = machine.apply_at(1, request).unwrap();
     assert_eq!(answers[0], Answer::Ok);
-    assert!(matches!(answers[1], Answer::Error(_)));
+    assert_matches!(answers[1], Answer::Error(_));
     assert_eq!(answers[2], Answer::Integer(4));
 }
 

@@ -3,6 +3,7 @@
 #[path = "../../resp/src/resp/tests/line_client.rs"]
 mod line_client;
 
+use std::assert_matches;
 use std::io::BufReader;
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
@@ -451,7 +452,7 @@ fn clerks_and_tools_lose_revoked_permissions_at_a_node_with_a_stale_acl() {
 
     assert_eq!(clerk.check(AdminRight::Backup), Ok(()));
     fixture.admin.ask("ACL SETUSER app -@admin");
-    assert!(matches!(clerk.check(AdminRight::Backup), Err(NotAllowed::NoRight(_))));
+    assert_matches!(clerk.check(AdminRight::Backup), Err(NotAllowed::NoRight(_)));
 
     fixture.admin.ask("ACL SETUSER app +get resetpass");
     assert_eq!(read_as(&visitor()), Err(NotAllowed::WrongPassword));

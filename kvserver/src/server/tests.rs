@@ -1,5 +1,6 @@
 //! Whole nodes on the simulated network: forwarding, elections, lost messages, restarts.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
@@ -414,9 +415,9 @@ fn without_a_majority_the_error_says_whether_a_write_may_take_effect() {
 
     // By now the node has noticed that it is cut off.
     let error = client.execute(append("k", "c")).unwrap_err();
-    assert!(matches!(error, ExecuteError::NoLeader { .. }), "{error}");
+    assert_matches!(error, ExecuteError::NoLeader { .. }, "{error}");
     let error = client.execute(get("k")).unwrap_err();
-    assert!(matches!(error, ExecuteError::NoLeader { .. }), "{error}");
+    assert_matches!(error, ExecuteError::NoLeader { .. }, "{error}");
 
     for node in 0..3 {
         cluster.connect(node, true);

@@ -16,7 +16,7 @@ impl FromStr for Seeds {
     /// Parses `FIRST..LAST`, which includes both ends.
     fn from_str(text: &str) -> Result<Self, String> {
         let ends = text.split_once("..").and_then(|(first, last)| {
-            let last = last.strip_prefix('=').unwrap_or(last);
+            let last = last.trim_prefix('=');
             Some((first.parse::<u64>().ok()?, last.parse::<u64>().ok()?))
         });
         let (first, last) = ends.ok_or("expected the first and the last seed, such as 1..100")?;

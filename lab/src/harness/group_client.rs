@@ -2,6 +2,7 @@
 //! records the clerk's calls. This file also has the sequences of calls that several of those
 //! suites make.
 
+use std::assert_matches;
 use std::iter::Sum;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -103,8 +104,9 @@ impl<'a> Client<'a> {
     #[track_caller]
     pub(crate) fn put_uncontended(&mut self, key: &str, value: &str, version: u64) {
         let result = self.put_versioned(key, value, version);
-        assert!(
-            matches!(result, Ok(()) | Err(PutError::Maybe)),
+        assert_matches!(
+            result,
+            Ok(()) | Err(PutError::Maybe),
             "Put({key:?}, {version}): {result:?}"
         );
     }

@@ -57,8 +57,8 @@ impl RaftCluster {
             sleep(Duration::from_millis(self.random.range(least..=most)));
             let mut leaders = self.leaders();
             leaders.sort_unstable();
-            for pair in leaders.windows(2) {
-                assert_ne!(pair[0].0, pair[1].0, "two leaders of one term: {leaders:?}");
+            for [a, b] in leaders.array_windows() {
+                assert_ne!(a.0, b.0, "two leaders of one term: {leaders:?}");
             }
             if let Some(&(_, leader)) = leaders.last() {
                 return leader;

@@ -1,5 +1,6 @@
 //! One server with versioned puts, and the clerks and locks that use it.
 
+use std::assert_matches;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
@@ -160,8 +161,9 @@ impl VersionedClient<'_> {
     #[track_caller]
     pub fn put_uncontended(&mut self, key: &str, value: &str, version: u64) {
         let result = self.put(key, value, version);
-        assert!(
-            matches!(result, Ok(()) | Err(PutError::Maybe)),
+        assert_matches!(
+            result,
+            Ok(()) | Err(PutError::Maybe),
             "Put({key:?}, {version}): {result:?}"
         );
     }

@@ -1,5 +1,6 @@
 //! The page of a small record in which a peer votes for a log that is longer but older.
 
+use std::assert_matches;
 use std::fs;
 use std::process::Command;
 
@@ -61,7 +62,7 @@ fn a_long_run_loses_its_oldest_messages_and_no_state() {
     assert_eq!(shortened(&record, 8), record);
 
     let events = shortened(&record, 4).events;
-    assert!(matches!(&events[1].kind, Kind::Log { text, .. } if text.contains("left out")));
+    assert_matches!(&events[1].kind, Kind::Log { text, .. } if text.contains("left out"));
     assert_eq!(events[2..], record.events[5..]);
 }
 

@@ -1,5 +1,6 @@
 //! Lab 2 of 2025: one server with versioned puts, and a lock on it.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use stats_alloc::INSTRUMENTED_SYSTEM;
@@ -90,8 +91,9 @@ pub fn mem_put_many_clients_reliable_2(versioned: Versioned) {
                 scope.spawn(move || {
                     for version in round * PUTS_PER_ROUND..(round + 1) * PUTS_PER_ROUND {
                         let put = cluster.make_clerk(end).put(&format!("k{key}"), value, version);
-                        assert!(
-                            matches!(put, Ok(()) | Err(PutError::Maybe)),
+                        assert_matches!(
+                            put,
+                            Ok(()) | Err(PutError::Maybe),
                             "Put(k{key}, {version}): {put:?}"
                         );
                     }

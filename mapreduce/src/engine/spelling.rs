@@ -124,7 +124,9 @@ fn normalized(text: &str) -> String {
 
 fn may_have_extra_spaces(key: &[u8]) -> bool {
     let is_graphic = |byte: Option<&u8>| byte.is_none_or(u8::is_ascii_graphic);
-    !is_graphic(key.first()) || !is_graphic(key.last()) || key.windows(2).any(|pair| pair == b"  ")
+    !is_graphic(key.first())
+        || !is_graphic(key.last())
+        || key.array_windows().any(|pair| pair == b"  ")
 }
 
 /// `key` without white space around it, and with one blank for each run of blanks.

@@ -1,5 +1,7 @@
 //! The queue of mutations, and the durable index.
 
+use std::assert_matches;
+
 use super::*;
 use crate::types::EntryId;
 
@@ -67,10 +69,10 @@ fn a_snapshot_step_splits_batches() {
     mutations.install(9, Some(2), VecDeque::new());
     mutations.append(entries(10..=10, 2));
     let work = mutations.take().expect("work");
-    assert!(matches!(
+    assert_matches!(
         work.steps[..],
         [WriteStep::Persist(_), WriteStep::Install(_), WriteStep::Persist(_)]
-    ));
+    );
     assert_eq!(mutations.durable_index(), 2);
     mutations.on_durable(work.through);
     assert_eq!(mutations.durable_index(), 10);

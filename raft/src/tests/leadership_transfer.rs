@@ -1,5 +1,6 @@
 //! Leadership transfers between whole peers with their threads.
 
+use std::assert_matches;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -54,7 +55,7 @@ fn a_leader_goes_on_leading_if_the_transfer_times_out() {
     // until the transfer times out.
     let services = [2, 3].map(|id| cluster.deafen(PeerId(id)));
     let outcome = first.transfer_leadership(Duration::from_millis(20));
-    assert!(matches!(outcome, Err(LeadershipTransferError::TimedOut { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(LeadershipTransferError::TimedOut { .. }));
     for (id, service) in [2, 3].into_iter().zip(services) {
         cluster.listen(PeerId(id), service);
     }
@@ -103,5 +104,5 @@ fn a_follower_cannot_transfer_leadership() {
     let cluster = led_by_the_first();
     assert_eq!(cluster.peers[&PeerId(1)].submit(&Add(1)), Ok(1));
     let outcome = cluster.peers[&PeerId(2)].transfer_leadership(Duration::from_secs(1));
-    assert!(matches!(outcome, Err(LeadershipTransferError::NotLeader { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(LeadershipTransferError::NotLeader { .. }));
 }

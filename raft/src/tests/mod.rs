@@ -10,6 +10,7 @@ mod leadership_transfer;
 mod membership;
 mod memory;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -349,7 +350,7 @@ fn a_leader_that_is_cut_off_serves_no_reads_and_its_commands_have_no_effect() {
         cluster.peers[&old].submit_with(&Add(1000), move |answer| drop(tx.send(answer)));
     }
     let read = cluster.peers[&old].read(|counter| counter.0);
-    assert!(matches!(read, Err(ReadError::NotLeader { .. })), "{read:?}");
+    assert_matches!(read, Err(ReadError::NotLeader { .. }));
 
     let deadline = Instant::now() + Duration::from_secs(10);
     let mut known = (0, None);
@@ -386,7 +387,7 @@ fn a_killed_peer_fails_its_waiting_callers() {
 
     cluster.kill(leader);
     let answer = waiter.join().expect("no panic");
-    assert!(matches!(answer, Err(SubmitError::Stopped { id: Some(_), .. })), "{answer:?}");
+    assert_matches!(answer, Err(SubmitError::Stopped { id: Some(_), .. }));
 }
 
 #[virtual_time::test]
@@ -414,7 +415,7 @@ fn commands_submitted_together_are_appended_together_and_answered_in_order() {
     follower.submit_all_with(&commands[..2], move |nth, answer| drop(tx.send((nth, answer))));
     for nth in 0..2 {
         let (refused, answer) = rx.recv_timeout(Duration::from_secs(10)).expect("an answer");
-        assert!(matches!((refused, &answer), (n, Err(SubmitError::NotLeader { .. })) if n == nth));
+        assert_matches!((refused, &answer), (n, Err(SubmitError::NotLeader { .. })) if n == nth);
     }
 
     let (tx, rx) = crossbeam_channel::unbounded();

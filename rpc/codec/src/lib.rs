@@ -317,6 +317,8 @@ fn check_len<T: Wire>(len: usize) -> Result<(), CodecError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use serde::Deserialize;
 
@@ -367,8 +369,8 @@ mod tests {
     #[test]
     fn a_value_over_its_limit_is_refused_both_ways() {
         let large = Sample { data: vec![0; 64], ..sample() };
-        assert!(matches!(encode(&large), Err(CodecError::TooLarge { limit: 64, .. })));
-        assert!(matches!(decode::<Sample>(&[1; 65]), Err(CodecError::TooLarge { len: 65, .. })));
+        assert_matches!(encode(&large), Err(CodecError::TooLarge { limit: 64, .. }));
+        assert_matches!(decode::<Sample>(&[1; 65]), Err(CodecError::TooLarge { len: 65, .. }));
     }
 
     #[test]
@@ -377,10 +379,10 @@ mod tests {
         encode_behind(&sample(), &mut bytes).unwrap();
         assert_eq!(bytes, [vec![9; 60], encode(&sample()).unwrap()].concat());
         let (before, large) = (bytes.clone(), Sample { data: vec![0; 64], ..sample() });
-        assert!(matches!(
+        assert_matches!(
             encode_behind(&large, &mut bytes),
             Err(CodecError::TooLarge { len: 90, limit: 64, .. })
-        ));
+        );
         assert!(bytes.starts_with(&before));
     }
 
@@ -395,7 +397,7 @@ mod tests {
         assert_eq!(encode(&Some(large())).unwrap().len(), 65);
         assert_eq!(encode(&Ok::<_, ()>(large())).unwrap().len(), 68);
         let larger = Some(Sample { data: vec![0; 39], ..sample() });
-        assert!(matches!(encode(&larger), Err(CodecError::TooLarge { len: 66, limit: 65, .. })));
+        assert_matches!(encode(&larger), Err(CodecError::TooLarge { len: 66, limit: 65, .. }));
     }
 
     #[test]
@@ -403,10 +405,10 @@ mod tests {
         let large = Sample { data: vec![7; 3 * MAX_BYTES / 2], ..sample() };
         let bytes = of_state(|| encode(&large)).unwrap();
         assert!(of_state(|| decode::<Sample>(&bytes)).unwrap() == large);
-        assert!(matches!(decode::<Sample>(&bytes), Err(CodecError::TooLarge { limit: 64, .. })));
+        assert_matches!(decode::<Sample>(&bytes), Err(CodecError::TooLarge { limit: 64, .. }));
         let panics = || of_state(|| panic!("while it writes"));
         assert!(std::panic::catch_unwind(panics).is_err());
-        assert!(matches!(encode(&large), Err(CodecError::TooLarge { limit: 64, .. })));
+        assert_matches!(encode(&large), Err(CodecError::TooLarge { limit: 64, .. }));
     }
 
     /// Serde skips `note` when encoding, but expects it when decoding.
@@ -445,7 +447,7 @@ mod tests {
     fn a_length_prefix_beyond_the_input_is_refused() {
         let mut bytes = encode(&sample()).unwrap();
         bytes[18..26].copy_from_slice(&(u64::MAX / 2).to_le_bytes());
-        assert!(matches!(decode::<Sample>(&bytes), Err(CodecError::Malformed { .. })));
+        assert_matches!(decode::<Sample>(&bytes), Err(CodecError::Malformed { .. }));
     }
 
     #[test]
@@ -456,12 +458,12 @@ mod tests {
         }
 
         let padded = [bytes.as_slice(), &[0]].concat();
-        assert!(matches!(decode::<Sample>(&padded), Err(CodecError::Malformed { .. })));
+        assert_matches!(decode::<Sample>(&padded), Err(CodecError::Malformed { .. }));
         let mut foreign = bytes;
         foreign[0] = 9;
-        assert!(matches!(
+        assert_matches!(
             decode::<Sample>(&foreign),
             Err(CodecError::UnknownSchema { found: 9, known: 1, .. })
-        ));
+        );
     }
 }

@@ -84,6 +84,7 @@ impl<'a> Source<'a> {
     }
 
     /// Aborts the backup at its next call after `stopped` is disconnected.
+    #[must_use]
     pub fn until(self, stopped: Receiver<()>) -> Self {
         Self { stopped, ..self }
     }

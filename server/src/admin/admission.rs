@@ -2,8 +2,7 @@
 //! that the operator has configured.
 //!
 //! The leader queries the new node before each step of the membership change. As a result, a node that cannot execute
-//! the log's entries never receives them. A learner that is downgraded to an older version during the change never
-//! becomes a voter.
+//! the log's entries never receives them. A learner that is downgraded during the change never becomes a voter.
 //!
 //! The message format of the reply to a membership change has no variant for this refusal, so the reply shows the node
 //! as not responding. The `oarlock` subcommand then fetches the real reason with a separate call (`ADMIT`).

@@ -142,6 +142,7 @@ impl Peer {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::time::Duration;
 
     use super::*;
@@ -155,6 +156,6 @@ mod tests {
 
         let silence = Duration::from_secs(1);
         let contacts = peers.contacts(transferred_at + silence);
-        assert!(matches!(contacts[&2], Contact::Silent(time) if time == silence));
+        assert_matches!(contacts[&2], Contact::Silent(time) if time == silence);
     }
 }

@@ -23,7 +23,6 @@ use crate::cmd::shared::unix_socket::{UnixSocketArgs, check_client_address};
 
 /// Run one node of a cluster. Use the same command line to restart it.
 #[derive(clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Args {
     #[command(flatten)]
     discovery: ListArgs,

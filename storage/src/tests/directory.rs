@@ -1,5 +1,6 @@
 //! Which node owns a directory, and which process may open it. These tests use real directories.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -26,7 +27,7 @@ fn a_second_opener_is_refused_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let first = DiskPersister::open(dir.path(), options()).unwrap();
     let error = DiskPersister::open(dir.path(), options()).err().unwrap();
-    assert!(matches!(error, StorageError::InUse { .. }), "{error}");
+    assert_matches!(error, StorageError::InUse { .. }, "{error}");
     let text = error.to_string();
     let owner = format!("process {} (node 1)", std::process::id());
     assert!(text.contains(&owner) && text.contains(dir.path().to_str().unwrap()), "{text}");
@@ -47,7 +48,7 @@ fn another_nodes_directory_is_refused_and_left_alone() {
         (DiskOptions { cluster_id: Some(8), ..ours }, "made for cluster 7, opened for 8"),
     ] {
         let error = DiskPersister::open(dir.path(), options).err().unwrap();
-        assert!(matches!(error, StorageError::Foreign { .. }), "{error}");
+        assert_matches!(error, StorageError::Foreign { .. }, "{error}");
         assert!(error.to_string().contains(what), "{error}");
     }
 
@@ -115,7 +116,7 @@ fn writes_fail_after_the_directory_is_moved_or_removed() {
         let error = persister.persist(&append(2)).unwrap_err().to_string();
         assert!(error.contains("removed, moved away or unmounted"), "{error}");
         let error = persister.persist(&append(2)).unwrap_err();
-        assert!(matches!(error, StorageError::Latched(_)), "{error}");
+        assert_matches!(error, StorageError::Latched(_), "{error}");
     }
 }
 
@@ -152,7 +153,7 @@ fn a_newer_format_is_refused_and_left_alone() {
     fs::write(&path, &block).unwrap();
     let before = contents(dir.path());
     let error = DiskPersister::open(dir.path(), options()).err().unwrap();
-    assert!(matches!(error, StorageError::Foreign { .. }), "{error}");
+    assert_matches!(error, StorageError::Foreign { .. }, "{error}");
     assert!(error.to_string().contains("format 9 is newer"), "{error}");
     assert_eq!(contents(dir.path()), before);
 }

@@ -1,5 +1,6 @@
 //! Failing operations: after the first error the engine writes nothing more.
 
+use std::assert_matches;
 use std::io;
 
 use super::open;
@@ -70,7 +71,7 @@ fn after_the_first_error_nothing_is_tried_again() {
                 check_found(&fs, step, &acked.after(step));
                 continue;
             }
-            assert!(matches!(error, StorageError::Io { .. }), "{error}");
+            assert_matches!(error, StorageError::Io { .. }, "{error}");
             check_dead(&fs, &mut persister, step, &acked);
         }
     }
@@ -87,7 +88,7 @@ fn check_dead(fs: &SimFs, persister: &mut DiskPersister, step: &Step, acked: &Mo
         let before = fs.operations();
         let next = append(acked.last().index + 1);
         let error = persister.persist(&next).unwrap_err();
-        assert!(matches!(error, StorageError::Latched(_)), "{error}");
+        assert_matches!(error, StorageError::Latched(_), "{error}");
         assert_eq!(fs.operations(), before, "nothing is touched after an error");
         let tried = fs.after_failure();
         assert!(tried.iter().all(|what| *what == "unlink"), "after the error: {tried:?}");
@@ -145,7 +146,7 @@ fn a_read_that_fails_is_neither_damage_nor_the_end_of_the_log() {
             }
         };
         errors += 1;
-        assert!(matches!(error, StorageError::Io { .. }), "read {count}: {error}");
+        assert_matches!(error, StorageError::Io { .. }, "read {count}: {error}");
         assert!(fs.contents() == before, "read {count}: nothing is changed");
     }
 }

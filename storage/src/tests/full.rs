@@ -1,6 +1,7 @@
 //! A full disk: the engine notices it before a write depends on the space, survives it, and
 //! continues by itself once there is space.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -60,7 +61,7 @@ fn fill(persister: &mut DiskPersister, mut last: u64, len: usize) -> u64 {
         match persister.persist(&append(last + 1, len)) {
             Ok(()) => last += 1,
             Err(error) => {
-                assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
+                assert_matches!(error, StorageError::NoSpace { .. }, "{error}");
                 break;
             }
         }
@@ -75,7 +76,7 @@ fn exhaust(persister: &mut DiskPersister, mut last: u64, len: usize) -> u64 {
         match persister.persist(&append(last + 1, len)) {
             Ok(()) => last += 1,
             Err(error) => {
-                assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
+                assert_matches!(error, StorageError::NoSpace { .. }, "{error}");
                 return last;
             }
         }
@@ -187,7 +188,7 @@ fn a_snapshot_that_does_not_fit_leaves_no_file_and_can_be_resumed() {
     let content: Vec<u8> = (0..8 * SEGMENT).map(|i| (i / 1000) as u8).collect();
     let stage = persister.snapshot_stage();
     let error = stage.write_all(meta(last), &content).unwrap_err();
-    assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
+    assert_matches!(error, StorageError::NoSpace { .. }, "{error}");
     assert!(!fs.contents().keys().any(|name| name.contains("snap")), "its file is gone");
 
     // Write the snapshot in uneven pieces, and retry each piece until it fits.
@@ -195,14 +196,14 @@ fn a_snapshot_that_does_not_fit_leaves_no_file_and_can_be_resumed() {
     let mut failures = 0;
     for piece in content.chunks(50_001) {
         while let Err(error) = writer.write(piece) {
-            assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
+            assert_matches!(error, StorageError::NoSpace { .. }, "{error}");
             failures += 1;
             fs.set_capacity(Some(fs.used_bytes() + 30_000));
         }
     }
 
     fs.set_capacity(Some(fs.used_bytes()));
-    assert!(matches!(writer.complete(), Err(StorageError::NoSpace { .. })));
+    assert_matches!(writer.complete(), Err(StorageError::NoSpace { .. }));
     fs.set_capacity(None);
     writer.complete().unwrap();
     assert!(failures > 5, "{failures} failures");
@@ -234,7 +235,7 @@ fn workloads_match_the_model_on_a_disk_that_fills_up_repeatedly() {
             }
             fs.set_capacity(Some(fs.used_bytes() + 600));
             while let Err(error) = perform(&mut persister, &step) {
-                assert!(matches!(error, StorageError::NoSpace { .. }), "seed {seed}: {error}");
+                assert_matches!(error, StorageError::NoSpace { .. }, "seed {seed}: {error}");
                 shortages += 1;
                 let found = fs.after_power_cut(|| false);
                 found.set_capacity(None);

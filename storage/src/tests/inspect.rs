@@ -1,6 +1,7 @@
 //! Tests of the offline tools in `inspect`. They must report every defect, with the same message as
 //! a node that refuses to start, and must not modify the directory.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -176,9 +177,9 @@ fn a_torn_write_is_not_a_defect() {
 fn a_directory_that_is_in_use_or_has_no_log_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let error = verify(dir.path()).unwrap_err();
-    assert!(matches!(error, StorageError::Foreign { .. }), "{error}");
+    assert_matches!(error, StorageError::Foreign { .. }, "{error}");
     let error = verify(&dir.path().join("nothing")).unwrap_err();
-    assert!(matches!(error, StorageError::Io { .. }), "{error}");
+    assert_matches!(error, StorageError::Io { .. }, "{error}");
     let persister = DiskPersister::open(dir.path(), options()).unwrap();
     for error in [verify(dir.path()).err(), dump(dir.path(), &mut |_| {}).err()] {
         let error = error.unwrap().to_string();
@@ -201,7 +202,7 @@ fn a_dump_has_everything_in_order() {
         })
         .collect();
     assert_eq!(*entries.last().unwrap(), 40);
-    assert!(entries.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{entries:?}");
+    assert!(entries.array_windows().all(|&[a, b]| a + 1 == b), "{entries:?}");
     assert_eq!(records[0], Record::Identity { cluster_id: 0, node_id: 1 });
     let text: Vec<String> = records.iter().map(ToString::to_string).collect();
     assert!(text.iter().any(|line| line.contains("term 2, vote for 3")), "{text:?}");

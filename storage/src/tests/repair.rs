@@ -1,6 +1,7 @@
 //! The state that a repair salvages, the losses that it reports, and the files that it leaves
 //! alone.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -80,7 +81,7 @@ fn a_directory_that_need_not_or_must_not_be_repaired_is_left_alone() {
     }
 
     let error = repair(&dir, 9).unwrap_err();
-    assert!(matches!(error, StorageError::Foreign { .. }), "{error}");
+    assert_matches!(error, StorageError::Foreign { .. }, "{error}");
     assert!(error.to_string().contains("start a new node"), "{error}");
 }
 

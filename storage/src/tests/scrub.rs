@@ -1,6 +1,7 @@
 //! A scrub detects every changed byte that a checksum covers, and reports no false positives while
 //! the directory is being written.
 
+use std::assert_matches;
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -144,5 +145,5 @@ fn a_changed_byte_is_found_in_the_identity() {
     let directory = Directory::open(dir.path());
     flip(&dir.path().join("IDENTITY"), 20);
     let damage = directory.scrub();
-    assert!(matches!(&damage[..], [only] if only.contains("IDENTITY is damaged")), "{damage:?}");
+    assert_matches!(&damage[..], [only] if only.contains("IDENTITY is damaged"), "{damage:?}");
 }

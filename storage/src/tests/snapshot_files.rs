@@ -1,5 +1,6 @@
 //! Snapshots that build on others: which files are kept, and the effect of damage to each.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
@@ -113,11 +114,9 @@ fn corruption_of_a_file_that_both_snapshots_share_is_reported() {
     drop(rounds);
     damage(dir.path(), 1);
     let Err(error) = DiskPersister::open(dir.path(), options()) else { panic!("it was opened") };
-    assert!(
-        matches!(&error, StorageError::Damaged { path, .. }
-        if *path == dir.path().join(snapshot::name(EntryId::new(1, 1)))),
-        "{error}"
-    );
+    assert_matches!(&error, StorageError::Damaged { path, .. }
+        if *path == dir.path().join(snapshot::name(EntryId::new(1, 1))),
+        "{error}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Corrupt bytes from a spill file never enter a snapshot.
 
+use std::assert_matches;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -69,7 +70,7 @@ fn a_page_that_is_lost_fails_the_snapshot_also_if_only_a_copy_of_it_is_left() {
         let _kept = (!is_dropped_before).then_some(spilled);
         for _attempt in 0..2 {
             let error = stage.write_all(meta.clone(), &copy).unwrap_err();
-            assert!(matches!(error, StorageError::Damaged { offset: 12_288, .. }), "{error}");
+            assert_matches!(error, StorageError::Damaged { offset: 12_288, .. }, "{error}");
         }
     }
 }

@@ -20,7 +20,7 @@ if EXPECTS_HANG:
     sentinel = Sentinel(NODES, sentinel_kwargs={"socket_timeout": 1})
     connection = sentinel.master_for("mymaster", retry=retry, socket_timeout=15, connection_class=MovingConnection)
 else:
-    # A dead node is left without the class too, and programs for 0.2.0 have none.
+    # A dead node is left without the class too.
     connection = Sentinel(NODES).master_for("mymaster", retry=retry)
 queue = Queue(connection=connection)
 

@@ -1,5 +1,6 @@
 //! A gateway splits multi-key commands whose keys are in several hash slots.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, sleep};
@@ -123,7 +124,7 @@ fn only_a_transaction_across_slots_is_split_and_it_fails_as_a_whole() {
     };
 
     let in_one_slot = exec_with("{list}a");
-    assert!(matches!(&in_one_slot, Ok(Value::Array(it)) if it.len() == 2), "{in_one_slot:?}");
+    assert_matches!(&in_one_slot, Ok(Value::Array(it)) if it.len() == 2);
 
     let error = exec_with("a").and_then(Value::extract_error).unwrap_err();
     assert_eq!(error.code(), Some("UNKNOWNRESULT"));

@@ -3,6 +3,7 @@
 //!
 //! The tests make a gateway's calls by hand, so they also pin the released wire format of those calls.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use oarlock_kvserver::resp::Protocol;
@@ -190,7 +191,7 @@ fn a_program_with_the_credential_settles_no_delivery_from_the_keys_of_others() {
     let [own, secret] =
         receipts.map(|receipt| Op::UpdateLease { receipt, update: LeaseUpdate::Ack });
     assert_eq!(impostor.execute(3, own), Answer::Integer(1));
-    assert!(matches!(impostor.execute(4, secret), Answer::Error(_)));
+    assert_matches!(impostor.execute(4, secret), Answer::Error(_));
 }
 
 #[virtual_time::test]
@@ -204,7 +205,7 @@ fn the_reply_cached_in_a_session_reveals_no_password_hash() {
     let op = codec::encode_as::<KvCall>(&(1_u32, command("FUNCTION STATS", false))).unwrap();
     let first = impostor.execute(1, Op::Sharded { writes: true, call: op.into() });
     let repeated = impostor.execute(1, command("GET own-key", false));
-    assert!(matches!(&first, Answer::Bytes(bytes) if has(bytes, "engines")), "{first:?}");
+    assert_matches!(&first, Answer::Bytes(bytes) if has(bytes, "engines"));
     for answer in [first, repeated] {
         assert!(!matches!(answer, Answer::Bytes(bytes) if has(&bytes, ADMIN_HASH)));
     }

@@ -1,5 +1,6 @@
 //! How a gateway retries a request that the group's leader has not answered.
 
+use std::assert_matches;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -101,7 +102,7 @@ fn a_write_outlasts_a_hung_leader_although_its_session_was_evicted() {
     }
     for client in &mut idle {
         let reply = client.recv_response();
-        assert!(matches!(reply, Ok(Value::Int(3 | 4))), "{reply:?}");
+        assert_matches!(reply, Ok(Value::Int(3 | 4)));
     }
     assert_eq!(idle[0].get("count"), Ok(4));
 }

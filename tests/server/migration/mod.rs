@@ -11,6 +11,7 @@ mod obstacles;
 mod running;
 mod skipped;
 
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -110,7 +111,7 @@ fn a_damaged_file_changes_nothing_and_several_groups_are_imported_into_and_expor
     let mut redis = nodes.redis(nodes.leader());
     let whole = fs::read(file_of("redis-6.2")).unwrap();
     let mut flipped = whole.clone();
-    flipped[whole.windows(8).position(|bytes| bytes == b"database").unwrap()] ^= 1;
+    flipped[whole.array_windows().position(|bytes| bytes == b"database").unwrap()] ^= 1;
     for (bytes, expected) in [
         (&whole[..whole.len() - 12], format!("it ends at offset {}", whole.len() - 12)),
         (&flipped, format!("the checksum at offset {}", whole.len() - 8)),
@@ -194,6 +195,6 @@ fn a_large_hash_keeps_the_times_of_its_fields_through_export_and_import() {
         let (code, said) = outcome(&mut import_at(&nodes, 1, &export));
         assert_eq!(code, 0, "{server}: {said}");
         let times: [i64; 3] = query(&mut redis, "HTTL large FIELDS 3 a b c");
-        assert!(matches!(times, [8000..=9002, -1, 8000..=9002]), "{server}: {times:?}");
+        assert_matches!(times, [8000..=9002, -1, 8000..=9002], "{server}: {times:?}");
     }
 }

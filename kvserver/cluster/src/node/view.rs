@@ -315,7 +315,7 @@ mod tests {
                 found.eq((0..SLOTS).map(|slot| (slot, view.likely_owner(slot)))),
                 "seed {seed}"
             );
-            assert!(ranges.windows(2).all(|pair| pair[0].1 != pair[1].1), "seed {seed}");
+            assert!(ranges.array_windows().all(|[a, b]| a.1 != b.1), "seed {seed}");
         }
     }
 }

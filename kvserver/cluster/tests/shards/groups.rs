@@ -1,6 +1,8 @@
 //! The state machines of groups and of the controller, driven one command at a time without
 //! threads.
 
+use std::assert_matches;
+
 use oarlock_kvserver::{KvMachine, Op, VALUE_BYTES_MAX};
 use oarlock_raft::{EntryId, StateMachine};
 use oarlock_rpc::codec;
@@ -129,7 +131,7 @@ fn slots_that_are_not_released_are_not_deleted() {
     for slots in [0..SLOTS, 5..5, 0..u16::MAX] {
         let slot_move = Move { num: 1, slots, from: Some(OLD), to: NEW };
         let output = apply(&mut group, &Command::Step(slot_move, Step::Delete { page_bytes: 1 }));
-        assert!(matches!(output, Output::Progress(MoveProgress::Refused(_))), "{output:?}");
+        assert_matches!(output, Output::Progress(MoveProgress::Refused(_)));
     }
     assert_eq!(count_keys(&group), 1);
 }

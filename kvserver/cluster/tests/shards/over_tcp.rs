@@ -1,5 +1,6 @@
 //! A store of 16,384 shards over TCP and on disk, with the default options.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -181,11 +182,11 @@ fn a_group_refuses_invalid_requests() {
         (vec![Op::Put { key: "k".into(), value: too_long.into() }], "8388608"),
     ] {
         let error = clerk.execute(ops, deadline()).unwrap_err();
-        assert!(matches!(&error, Error::Invalid(reason) if reason.contains(expected)), "{error}");
+        assert_matches!(&error, Error::Invalid(reason) if reason.contains(expected), "{error}");
     }
 
     // The key was written without a version.
-    assert!(matches!(clerk.put_versioned(b"k", b"v", 1, deadline()), Err(Error::Invalid(_))));
+    assert_matches!(clerk.put_versioned(b"k", b"v", 1, deadline()), Err(Error::Invalid(_)));
     increment_to(&mut clerk, "k", 2);
 }
 
@@ -263,10 +264,10 @@ fn a_change_that_is_stuck_on_wrong_addresses_continues_once_they_are_corrected()
         connection_attempts.recv_timeout(TIMEOUT).unwrap();
 
         let result = second.set_servers(GroupId(2), &joining.addresses, deadline());
-        assert!(matches!(result, Ok(()) | Err(Error::UnknownResult)), "{result:?}");
+        assert_matches!(result, Ok(()) | Err(Error::UnknownResult));
     });
 
     let for_unknown_group = second.set_servers(GroupId(9), &joining.addresses, deadline());
-    assert!(matches!(for_unknown_group, Err(Error::Invalid(_))));
+    assert_matches!(for_unknown_group, Err(Error::Invalid(_)));
     increment_to(&mut Clerk::new(second, connect), "k", 1);
 }

@@ -116,7 +116,7 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
         return None;
     }
 
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
+    let digits = text.trim_prefix(b"-");
     let is_negative = digits.len() < text.len();
     let is_canonical = match digits {
         [b'0'] => !is_negative,

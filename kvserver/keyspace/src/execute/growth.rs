@@ -77,8 +77,8 @@ impl GrowthCheck {
         for (hash, source) in context.effects.take().unwrap_or_default().new_scripts {
             scripting::keep_evaluated(&mut context.data, &hash, &source);
         }
-        // A request that does not come from the Redis front end comes from a clerk, the Rust client. A clerk of an
-        // older release knows `OutOfMemory`, but not `DisksAreFull`.
+        // A request that does not come from the Redis front end comes from a clerk, the Rust client. The frozen
+        // levels answer it with `OutOfMemory` also if the disks are full.
         Some(if context.is_from_front_end { error } else { OpError::OutOfMemory })
     }
 }

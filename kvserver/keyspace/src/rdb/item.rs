@@ -1,6 +1,7 @@
 //! An item of a listpack or of a ziplist.
 
 use std::borrow::Cow;
+use std::fmt::NumBuffer;
 
 use super::format::DecodeError;
 
@@ -15,7 +16,7 @@ impl<'a> Item<'a> {
     pub(super) fn to_bytes(self) -> Cow<'a, [u8]> {
         match self {
             Self::Bytes(bytes) => Cow::Borrowed(bytes),
-            Self::Integer(number) => Cow::Owned(itoa::Buffer::new().format(number).into()),
+            Self::Integer(number) => Cow::Owned(number.format_into(&mut NumBuffer::new()).into()),
         }
     }
 

@@ -4,6 +4,7 @@
 //! it stops at the end of the input.
 
 use std::borrow::Cow;
+use std::fmt::NumBuffer;
 
 use super::format::{
     COMPRESSED, DecodeError, INTEGER_8_BITS, INTEGER_16_BITS, INTEGER_32_BITS, LENGTH_14_BITS,
@@ -101,7 +102,7 @@ impl<'a, 'b> Reader<'a, 'b> {
             INTEGER_32_BITS => self.integer(4)?,
             _ => return self.compressed_string().map(Cow::Owned),
         };
-        Ok(Cow::Owned(itoa::Buffer::new().format(number).into()))
+        Ok(Cow::Owned(number.format_into(&mut NumBuffer::new()).into()))
     }
 
     /// Fails unless all bytes have been read.

@@ -188,7 +188,7 @@ impl Parser<'_> {
     /// Parses a number. The option `decode_invalid_numbers` also admits forms that JSON lacks, such
     /// as `inf`, `nan`, `+1`, `01` and `0x1f`.
     fn number(&self, text: &str) -> Option<f64> {
-        let digits = text.strip_prefix('-').unwrap_or(text);
+        let digits = text.trim_prefix('-');
         let is_standard = matches!(
             digits.as_bytes(),
             [b'0'] | [b'0', b'.' | b'e' | b'E', ..] | [b'1'..=b'9', ..]

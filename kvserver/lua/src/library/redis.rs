@@ -132,7 +132,7 @@ fn error_reply(lua: &mut Stack<'_>) -> Result<Return> {
         return return_error(lua, "wrong number or type of arguments");
     };
 
-    let text = String::from_utf8_lossy(text.strip_prefix(b"-").unwrap_or(text));
+    let text = String::from_utf8_lossy(text.trim_prefix(b"-"));
     let (code, message) = text.split_once(' ').unwrap_or(("ERR", &text));
     let reply = Reply::Error(format!("{code} {}", message.trim_matches(['\r', '\n'])));
     push_reply(lua, &reply).map(|()| Values(1))

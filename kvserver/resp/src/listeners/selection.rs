@@ -181,7 +181,7 @@ mod tests {
             ..events
         });
         let bytes = selection.apply(&change_feed.read(Some(0)), user).encode().unwrap();
-        assert!(!bytes.windows(6).any(|it| it == b"secret"));
+        assert!(!bytes.array_windows().any(|it| it == b"secret"));
         FeedBatch::decode(&bytes).unwrap()
     }
 

@@ -1,5 +1,6 @@
 //! Tests of `LocalClient` on complete nodes, with requests that are answered, lost, rejected or abandoned.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -109,7 +110,7 @@ fn error_at_the_deadline_says_whether_a_request_may_take_effect() {
         assert!(result.unwrap_err().may_have_taken_effect(), "it was appended");
     }
     let read = collect_results(&reads, 1).pop().unwrap();
-    assert!(matches!(read, Err(ExecuteError::NoLeader { .. })), "{read:?}");
+    assert_matches!(read, Err(ExecuteError::NoLeader { .. }));
     let took = begun.elapsed();
     assert!(took >= Duration::from_millis(700), "given up after {took:?}");
 }

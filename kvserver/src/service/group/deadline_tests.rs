@@ -1,6 +1,7 @@
 //! Tests of when a request's deadline clock stops. They use a leader that answers only workload probes, and never the
 //! request itself.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 
@@ -66,7 +67,7 @@ fn the_deadline_clock_stops_only_while_bytes_are_transferred() {
 
     leader.is_transferring.store(false, Ordering::SeqCst);
     let ended = result.recv_timeout(TIMEOUT * 2);
-    assert!(matches!(ended, Ok(Err(ExecuteError::UnknownResult { .. }))), "{ended:?}");
+    assert_matches!(ended, Ok(Err(ExecuteError::UnknownResult { .. })));
 }
 
 #[virtual_time::test]

@@ -1,6 +1,7 @@
 //! Pins the bytes of requests and replies. Later builds must read this build's log, and nodes of
 //! different builds must read each other's messages.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use std::time::Duration;
@@ -277,7 +278,7 @@ fn a_metadata_operation_becomes_a_field_only_at_its_expected_position() {
         entry_with(1, vec![sharded(), Op::Batch(batch()), timestamp_op()]),
         (call, true, true)
     );
-    assert!(matches!(entry_with(0, vec![raise()]), (Action::RaiseLevel { .. }, false, false)));
+    assert_matches!(entry_with(0, vec![raise()]), (Action::RaiseLevel { .. }, false, false));
 
     for strays in [
         vec![raise()],

@@ -1,5 +1,7 @@
 //! The requests of a node that does not know the feature level of the store.
 
+use std::assert_matches;
+
 use oarlock_keyspace::{Answer, Bytes, Level, Protocol};
 use oarlock_rpc::promise;
 
@@ -37,5 +39,5 @@ fn a_node_sends_no_request_until_it_knows_that_the_store_has_a_served_level() {
 
     level.hear(Level::OLDEST_SERVED);
     let answers = result.wait().unwrap().unwrap();
-    assert!(matches!(*answers, [Answer::Leased(_)]), "{answers:?}");
+    assert_matches!(*answers, [Answer::Leased(_)], "{answers:?}");
 }

@@ -1,6 +1,8 @@
 //! Tests of clock ticks, on complete nodes and the simulated network. Also tests of how a new leader waits for the
 //! other nodes' clocks, in which the test passes in the time.
 
+use std::assert_matches;
+
 use oarlock_keyspace::clock::Clock;
 
 use super::*;
@@ -105,7 +107,7 @@ fn new_leader_stamps_nothing_before_it_knows_which_clocks_count() {
     let mut state = waiting_leader(true, Clock::default());
     state.review_wait(at(Duration::ZERO));
     assert!(!state.may_timestamp(at(Duration::ZERO)));
-    assert!(matches!(poll_until_done(&mut state, 1), (Ok(_), 1)));
+    assert_matches!(poll_until_done(&mut state, 1), (Ok(_), 1));
 
     state.note_leading(2);
     state.begin_poll(1, []);

@@ -1,6 +1,7 @@
 //! Replay tests of what level 3 has added to batches: the rules for leases on popped elements, the ACL users of
 //! operations, and a client's commands that are split into several linked parts.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use oarlock_keyspace::{Caller, Callers, LoginCheck};
@@ -98,7 +99,7 @@ fn probes_of_waiting_consumers_replay_as_released() {
 
     scene.clients.wait(Duration::from_millis(4900));
     let answers: Vec<_> = (0..4).map(|_| probe(&mut scene)).collect();
-    assert!(matches!(answers[..], [Answer::Nil, .., Answer::List(_)]), "{answers:?}");
+    assert_matches!(answers[..], [Answer::Nil, .., Answer::List(_)], "{answers:?}");
     scene.check("XADD jobs 1 job 1", "1-0");
     assert_eq!(probe(&mut scene), Answer::Integer(1));
     assert_eq!(scene.digest(), 0xe618_7162);

@@ -1,6 +1,8 @@
 //! Replay tests of the limits on slow commands: the size limits that depend on the members' memory, the extra work
 //! budget that existing data earns, the costs of large scripts and functions, and bulk operations.
 
+use std::assert_matches;
+
 use oarlock_kvserver::sharding::Maintenance;
 use oarlock_kvserver::{Batch, ClientId, Op, Request};
 
@@ -246,7 +248,7 @@ fn answers_that_the_sessions_cannot_keep_replay_as_released() {
         reads.push(read);
     }
     let kept: Vec<_> = reads[..4].iter().map(|read| scene.store.apply(read).map(drop)).collect();
-    assert!(matches!(kept[..], [Err(_), .., Ok(())]), "{kept:?}");
+    assert_matches!(kept[..], [Err(_), .., Ok(())], "{kept:?}");
 
     // The result of the last slow command is kept outside the session table.
     scene.maintenance(&Maintenance::MemberMemory(1 << 30));

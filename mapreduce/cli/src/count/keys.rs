@@ -119,7 +119,7 @@ fn json_path(text: &str) -> Vec<String> {
 
 /// The parts of `a.b` or of `.a.b`.
 fn dotted_parts(text: &str) -> impl Iterator<Item = &str> {
-    let text = text.strip_prefix('.').unwrap_or(text);
+    let text = text.trim_prefix('.');
     text.split('.').filter(move |_| !text.is_empty())
 }
 

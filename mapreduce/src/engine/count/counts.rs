@@ -5,6 +5,7 @@
 //! caller receives the merged ranges in key order.
 
 use std::cmp::Reverse;
+use std::fmt::NumBuffer;
 use std::io::{self, ErrorKind, Write};
 use std::sync::mpsc::sync_channel;
 
@@ -178,7 +179,7 @@ pub fn write_line(lines: &mut Vec<u8>, key: &[u8], count: u64) {
         lines.extend_from_slice(part);
     }
     lines.push(b'\t');
-    lines.extend_from_slice(itoa::Buffer::new().format(count).as_bytes());
+    lines.extend_from_slice(count.format_into(&mut NumBuffer::new()).as_bytes());
     lines.push(b'\n');
 }
 

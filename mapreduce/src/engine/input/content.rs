@@ -136,7 +136,7 @@ fn is_binary(head: &[u8]) -> bool {
 fn has_scattered_zeros(bytes: &[u8]) -> bool {
     const RUNS_MIN: usize = 8;
     let zeros = memchr::memchr_iter(0, bytes).count();
-    let runs = bytes.windows(2).filter(|pair| pair[0] != 0 && pair[1] == 0).count();
+    let runs = bytes.array_windows().filter(|&&[a, b]| a != 0 && b == 0).count();
     runs * 3 > bytes.len() || (zeros * 2 > bytes.len() && runs >= RUNS_MIN)
 }
 

@@ -1,5 +1,6 @@
 //! Tests the listing, planning and reading of realistic inputs.
 
+use std::assert_matches;
 use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::symlink;
@@ -98,7 +99,7 @@ fn compression_is_detected_from_the_first_bytes() {
     let mut wrong_checksum = frame;
     wrong_checksum[frame.len() - 1] ^= 1;
     let error = read_file(&wrong_checksum).unwrap_err();
-    assert!(matches!(error, Error::Damaged { compression: "zstd", .. }), "{error}");
+    assert_matches!(error, Error::Damaged { compression: "zstd", .. }, "{error}");
     let stream = read(io::Cursor::new(members), Path::new("-")).unwrap();
     assert_eq!(io::read_to_string(stream).unwrap(), "one\ntwo\n");
 }
@@ -109,14 +110,14 @@ fn compressed_files_that_are_cut_off_or_damaged_are_refused_by_name() {
     let compressed = gzip(&text);
     for end in [5, 11, compressed.len() / 2, compressed.len() - 1] {
         let error = read_file(&compressed[..end]).unwrap_err();
-        assert!(matches!(error, Error::Damaged { compression: "gzip", .. }), "{end}: {error}");
+        assert_matches!(error, Error::Damaged { compression: "gzip", .. }, "{end}: {error}");
     }
     let mut damaged = compressed.clone();
     damaged[compressed.len() / 2] ^= 1;
     let error = read_file(&damaged).unwrap_err();
-    assert!(matches!(error, Error::Damaged { .. }), "{error}");
+    assert_matches!(error, Error::Damaged { .. }, "{error}");
     let error = read_file(&[compressed, b"rest".to_vec()].concat()).unwrap_err();
-    assert!(matches!(error, Error::Damaged { .. }), "{error}");
+    assert_matches!(error, Error::Damaged { .. }, "{error}");
 }
 
 #[test]
@@ -125,7 +126,7 @@ fn byte_order_marks_are_stripped_from_the_text() {
     assert_eq!(read_file(&gzip(b"\xef\xbb\xbfword\n")).unwrap(), b"word\n");
     assert_eq!(read_file(b"\xef").unwrap(), b"\xef");
     assert_eq!(read_file(b"").unwrap(), b"");
-    assert!(matches!(read_file(b"\xff\xfew\0o\0"), Err(Error::Utf16 { .. })));
+    assert_matches!(read_file(b"\xff\xfew\0o\0"), Err(Error::Utf16 { .. }));
 }
 
 #[test]
@@ -137,7 +138,7 @@ fn a_file_that_grew_is_read_as_planned_and_one_that_shrank_is_an_error() {
     fs::write(&path, "one\ntwo\nthree\n").unwrap();
     assert_eq!(read_all(&splits).unwrap(), b"one\ntwo\n");
     fs::write(&path, "one\n").unwrap();
-    assert!(matches!(read_all(&splits), Err(Error::Shrunk { .. })));
+    assert_matches!(read_all(&splits), Err(Error::Shrunk { .. }));
 }
 
 /// `echo apple | xz`.
@@ -168,7 +169,7 @@ fn every_compression_is_read_in_several_streams_and_nested() {
     assert_eq!(read_file(&bzip2(b"")).unwrap(), b"");
 
     let too_deep = (0..9).fold(b"apple".to_vec(), |bytes, _| gzip(&bytes));
-    assert!(matches!(read_file(&too_deep), Err(Error::Unsupported { .. })));
+    assert_matches!(read_file(&too_deep), Err(Error::Unsupported { .. }));
 }
 
 #[test]
@@ -176,10 +177,8 @@ fn an_error_names_the_layer_that_is_cut_off() {
     for (name, compressed) in [("xz", XZ), ("bzip2", &bzip2(b"apple\n")), ("zstd", ZSTD_LONG)] {
         for end in MAGIC_BYTES..compressed.len() {
             let error = read_file(&gzip(&compressed[..end])).unwrap_err();
-            assert!(
-                matches!(error, Error::Damaged { compression, .. } if compression == name),
-                "{error}"
-            );
+            assert_matches!(error, Error::Damaged { compression, .. } if compression == name,
+                "{error}");
         }
     }
 }

@@ -196,8 +196,7 @@ fn check_attempts(job: &Job, seed: u64) {
     for (id, task) in job.tasks() {
         let done = task.attempts.iter().filter(|a| a.outcome == AttemptState::Done).count();
         assert!(done <= 1, "seed {seed}: {id} counts {done} times");
-        for pair in task.attempts.windows(2) {
-            let [before, after] = pair else { unreachable!() };
+        for [before, after] in task.attempts.array_windows() {
             let is_overdue = after.began >= before.began + DEADLINE;
             let had_ended = before.ended.is_some_and(|ended| ended <= after.began);
             let was_given_up = had_ended && before.outcome != AttemptState::Done;

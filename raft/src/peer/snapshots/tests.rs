@@ -60,7 +60,7 @@ fn a_large_state_may_pause_after_every_piece_and_a_small_one_never() {
     let (asked, is_written) = written(len, |_| true);
     assert!(is_written);
     assert_eq!(asked.len(), len / PIECE_BYTES - 1, "{asked:?}");
-    assert!(asked.windows(2).all(|pair| pair[1] - pair[0] == PIECE_BYTES as u64));
+    assert!(asked.array_windows().all(|[a, b]| b - a == PIECE_BYTES as u64));
     assert_eq!(written(PIECE_BYTES, |_| true), (Vec::new(), true));
 }
 
@@ -121,6 +121,6 @@ fn a_compaction_keeps_up_with_a_snapshot_one_piece_at_a_time() {
     read_at_pauses.push(read_bytes.load(Ordering::Relaxed));
 
     assert_eq!(read_at_pauses.last(), Some(&(READ_PER_WRITTEN_BYTE << 20)));
-    let longest_step = read_at_pauses.windows(2).map(|pair| pair[1] - pair[0]).max();
+    let longest_step = read_at_pauses.array_windows().map(|[a, b]| b - a).max();
     assert_eq!(longest_step, Some(PIECE_BYTES as u64));
 }

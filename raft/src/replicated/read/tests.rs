@@ -1,5 +1,6 @@
 //! Reads at the leader, and at a follower that was given a read index.
 
+use std::assert_matches;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -89,5 +90,5 @@ fn a_short_read_runs_on_the_calling_thread_and_is_never_served_by_a_partitioned_
     for follower in cluster.peers.keys().filter(|id| **id != leader) {
         cluster.deafen(*follower);
     }
-    assert!(matches!(read(), Err(ReadError::NotLeader { .. })));
+    assert_matches!(read(), Err(ReadError::NotLeader { .. }));
 }

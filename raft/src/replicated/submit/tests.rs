@@ -1,5 +1,6 @@
 //! Commands that are submitted together, of which the leader accepts only some.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ fn an_oversized_command_does_not_affect_the_others_in_its_batch() {
     let disk = Box::new(MemoryPersister::new());
     let peer = Replicated::open_in(me, cluster, disk, Texts::default(), options).unwrap();
     while let Err(error) = peer.submit(&Text(String::new())) {
-        assert!(matches!(error, SubmitError::NotLeader { .. }), "{error}");
+        assert_matches!(error, SubmitError::NotLeader { .. }, "{error}");
         std::thread::yield_now();
     }
 
@@ -79,7 +80,7 @@ fn an_oversized_command_does_not_affect_the_others_in_its_batch() {
     let answers = submit_all(&peer, &commands);
     for expected in [2, 4, 6] {
         let (nth, answer) = next(&answers);
-        assert!(matches!(answer, Err(SubmitError::TooLarge { .. })), "{answer:?}");
+        assert_matches!(answer, Err(SubmitError::TooLarge { .. }));
         assert_eq!(nth, expected);
     }
 

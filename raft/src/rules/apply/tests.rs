@@ -1,5 +1,6 @@
 //! When a follower's applier takes entries.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use oarlock_storage::Recovered;
@@ -156,10 +157,7 @@ fn a_read_index_ends_a_pause_and_commits_its_entry() {
     assert!(rules.take_wake().committed, "the applier sleeps on");
     takes(&mut rules, 2, 2, now);
     let due = rules.apply_due(4, now);
-    assert!(
-        matches!(due, Due::Now(ApplyWork::ServeReads { through }) if through == read),
-        "{due:?}"
-    );
+    assert_matches!(due, Due::Now(ApplyWork::ServeReads { through }) if through == read);
 
     // A read index for an entry that has not arrived also ends the pause, though no message commits
     // that entry.

@@ -1,5 +1,6 @@
 //! A leader of three that compares its applied index with those of its followers.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use oarlock_storage::Payload;
@@ -49,7 +50,7 @@ impl Leader {
 
     /// Runs the election thread once. The followers answer a lag poll with these applied indexes.
     fn look(&mut self, answers: [Option<Index>; 2]) {
-        assert!(matches!(self.rules.election_due(self.now), Due::At(at) if at > self.now));
+        assert_matches!(self.rules.election_due(self.now), Due::At(at) if at > self.now);
         let Due::Now((sent, voters)) = self.rules.lag_poll_due() else { return };
         for (follower, reply) in FOLLOWERS.into_iter().zip(answers) {
             if voters.contains(&follower) {
@@ -165,7 +166,7 @@ fn a_leader_that_is_far_behind_stays_if_the_voter_ahead_cannot_lead_any_more() {
 
     leader.rules.verification.quarantine.declined_until.insert(PeerId(1), leader.now + 999 * TICK);
     assert_eq!(leader.run(3000, applied), None);
-    assert!(matches!(leader.rules.role, Role::Leader { .. }));
+    assert_matches!(leader.rules.role, Role::Leader { .. });
 }
 
 #[test]
@@ -191,7 +192,7 @@ fn a_leader_stays_while_it_serves_a_long_read() {
     leader.rules.begin_read(leader.now).unwrap();
     leader.run(100, |_| (ENTRIES, [None; 2]));
     let work = leader.rules.apply_due(ENTRIES, leader.now);
-    assert!(matches!(work, Due::Now(ApplyWork::ServeReads { .. })), "{work:?}");
+    assert_matches!(work, Due::Now(ApplyWork::ServeReads { .. }));
 
     leader.commit(10);
     assert_eq!(leader.run(3000, |_| (ENTRIES, [Some(ENTRIES + 10); 2])), None);

@@ -1,5 +1,6 @@
 //! How many commands a leader takes, and when they are written.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use oarlock_storage::Recovered;
@@ -44,7 +45,7 @@ fn commands_of_a_lone_caller_are_written_at_once() {
         assert_eq!(first, EntryId::new(before + 1, rules.current_term));
         assert_eq!(rules.log.last().index, before + count as u64);
         let due = rules.writes_due(now);
-        assert!(matches!(due, Due::Now(_)), "{count}: {due:?}");
+        assert_matches!(due, Due::Now(_), "{count}: {due:?}");
     }
 }
 

@@ -1,5 +1,7 @@
 //! Votes, and leaders whose connection closes.
 
+use std::assert_matches;
+
 use oarlock_storage::Recovered;
 
 use super::*;
@@ -15,7 +17,7 @@ fn pre_candidate() -> (Rules, Instant) {
     let mut rules =
         Rules::recovered(PeerId(0), voters, Recovered::default(), options, now).unwrap();
     let now = rules.election_timer.deadline;
-    assert!(matches!(rules.election_due(now), Due::Now(_)));
+    assert_matches!(rules.election_due(now), Due::Now(_));
     (rules, now)
 }
 
@@ -35,7 +37,7 @@ fn a_candidate_that_timed_out_counts_no_votes() {
     rules.on_own_vote(&args(false, 1), now);
     rules.election_timer.round_to_send = false;
     let now = rules.election_timer.deadline;
-    assert!(matches!(rules.election_due(now), Due::Now(_)));
+    assert_matches!(rules.election_due(now), Due::Now(_));
     for late in [args(false, 1), args(true, 1)] {
         rules.on_vote_reply(PeerId(2), &late, &granted(1), now);
         assert!(matches!(rules.role, Role::PreCandidate { .. }) && rules.current_term == 1);
@@ -83,7 +85,7 @@ fn a_follower_campaigns_a_heartbeat_or_two_after_its_leader_disconnects() {
     assert!(!matches!(rules.election_due(now + interval * 7 / 8), Due::Now(_)));
     let granted = rules.handle_request_vote(&pre_vote_of_other(), now).value.vote_granted;
     assert!(granted, "another may campaign");
-    assert!(matches!(rules.election_due(now + interval * 2), Due::Now(_)));
+    assert_matches!(rules.election_due(now + interval * 2), Due::Now(_));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! A leader that asks another peer to campaign.
 
+use std::assert_matches;
+
 use oarlock_storage::Recovered;
 
 use super::*;
@@ -18,7 +20,7 @@ fn timeout_now_of_an_earlier_term_is_ignored_and_of_a_later_term_obeyed() {
     assert_eq!(rules.handle_timeout_now(&wish(1, 2), now).value.term, 2);
     assert_eq!(rules.leader(), Some(PeerId(1)));
     assert_eq!(rules.handle_timeout_now(&wish(5, 2), now).value.term, 6);
-    assert!(matches!(rules.role(), Role::Candidate { is_transfer: true, .. }));
+    assert_matches!(rules.role(), Role::Candidate { is_transfer: true, .. });
     assert_eq!(rules.handle_timeout_now(&wish(5, 2), now).value.term, 6, "it came twice");
-    assert!(matches!(rules.role(), Role::Candidate { is_transfer: true, .. }));
+    assert_matches!(rules.role(), Role::Candidate { is_transfer: true, .. });
 }

@@ -1,5 +1,7 @@
 //! Membership changes, step by step.
 
+use std::assert_matches;
+
 use oarlock_storage::Recovered;
 
 use super::*;
@@ -68,7 +70,7 @@ fn a_leader_begins_no_change_before_it_has_committed_something_of_its_term() {
     let (mut rules, now) = leader();
     let without_4 = Change::default().removing(PeerId(4));
     let state = rules.advance_membership_change(&without_4, now).unwrap();
-    assert!(matches!(state, ChangeState::Committing(_)), "{state}");
+    assert_matches!(state, ChangeState::Committing(_), "{state}");
     assert!(!rules.configuration().is_joint(), "begun with nothing committed");
     write(&mut rules, now);
     acknowledge(&mut rules, 2, now);
@@ -78,7 +80,7 @@ fn a_leader_begins_no_change_before_it_has_committed_something_of_its_term() {
     assert_eq!(rules.configuration().to_string(), "{1,2,3}&{1,2,3,4}");
     let error =
         rules.advance_membership_change(&Change::default().removing(PeerId(3)), now).unwrap_err();
-    assert!(matches!(error, ChangeError::InProgress { .. }), "{error}");
+    assert_matches!(error, ChangeError::InProgress { .. }, "{error}");
 }
 
 /// Node 4 has been down for days. If nodes 2 and 3 were removed, only nodes 1 and 4 would be left
@@ -93,7 +95,7 @@ fn a_new_leader_counts_only_voters_that_have_replied() {
     let wait_limit = rules.election_timeout_max();
     for _ in 0..3 {
         let state = rules.advance_membership_change(&change, now).unwrap();
-        assert!(matches!(state, ChangeState::Committing(_)), "{state}");
+        assert_matches!(state, ChangeState::Committing(_), "{state}");
         assert!(!rules.configuration().is_joint(), "it may be there, and may not");
         now += wait_limit / 3;
     }
@@ -168,7 +170,7 @@ fn a_removed_voter_may_campaign_until_its_removal_is_committed() {
     ));
     let later = rules.election_timer.deadline;
     assert!(!rules.configuration().is_voter(PeerId(1)));
-    assert!(matches!(rules.election_due(later), Due::Now(_)), "it campaigns");
+    assert_matches!(rules.election_due(later), Due::Now(_), "it campaigns");
     assert!(!rules.is_removed());
     drop(rules.handle_append_entries(args(1, EntryId::new(1, 1), Vec::new()), later));
     let later = rules.election_timer.deadline;
@@ -217,7 +219,7 @@ fn an_isolated_learner_asks_whether_it_was_removed_and_never_leads() {
         entries: vec![configuration_at(1, 1, &learning)],
     };
     drop(rules.handle_append_entries(append, now));
-    assert!(matches!(rules.election_due(now), Due::At(_)), "it hears a leader");
+    assert_matches!(rules.election_due(now), Due::At(_), "it hears a leader");
     let later = rules.election_timer.deadline;
     let Due::Now(round) = rules.election_due(later) else { panic!("it asks no voter") };
     let args = round.value.args;
@@ -228,7 +230,7 @@ fn an_isolated_learner_asks_whether_it_was_removed_and_never_leads() {
     }
 
     assert!(matches!(rules.role, Role::Follower { .. }) && rules.current_term() == 1);
-    assert!(matches!(rules.election_due(later), Due::At(at) if at > later), "not at once again");
+    assert_matches!(rules.election_due(later), Due::At(at) if at > later, "not at once again");
     let notified = RequestVoteReply { vote_granted: false, candidate_retired: true, ..vote };
     rules.on_vote_reply(PeerId(2), &args, &notified, later);
     assert!(rules.is_removed());
@@ -242,7 +244,7 @@ fn a_joining_peer_knows_no_members_and_waits() {
     let rules = Rules::recovered(PeerId(9), empty, Recovered::default(), options, now);
     let mut rules = rules.unwrap();
     let later = rules.election_timer.deadline + rules.election_timeout_max() * 10;
-    assert!(matches!(rules.election_due(later), Due::WhenWoken));
+    assert_matches!(rules.election_due(later), Due::WhenWoken);
     assert!(!rules.is_removed());
 }
 

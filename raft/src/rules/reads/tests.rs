@@ -1,5 +1,7 @@
 //! Reads at a leader, and the rounds that confirm it.
 
+use std::assert_matches;
+
 use super::*;
 use crate::message::{AppendEntriesReply, AppendOutcome};
 use crate::rules::elected::{answer, leader_of, send, write};
@@ -13,7 +15,7 @@ fn commit(rules: &mut Rules, now: Instant) {
     write(rules, now);
     let sent = send(rules, OTHER, now).expect("there is something to send");
     answer(rules, OTHER, &sent, now);
-    assert!(matches!(rules.apply_due(0, now), Due::Now(_)), "nothing is committed");
+    assert_matches!(rules.apply_due(0, now), Due::Now(_), "nothing is committed");
     rules.applied.index = rules.commit_index;
 }
 
@@ -122,10 +124,7 @@ fn pending_reads_fail_when_the_leader_steps_down() {
     let read = rules.begin_read(now).expect("it leads");
     rules.follow(2, OTHER, now);
     let due = rules.apply_due(0, now);
-    assert!(
-        matches!(due, Due::Now(ApplyWork::FailReads { through }) if through == read),
-        "{due:?}"
-    );
+    assert_matches!(due, Due::Now(ApplyWork::FailReads { through }) if through == read);
     assert_eq!((rules.begin_read(now), rules.read_index()), (None, None));
 }
 

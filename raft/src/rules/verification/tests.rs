@@ -1,5 +1,6 @@
 //! Rounds at their leader, and the quarantine of a peer that has diverged.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use super::*;
@@ -178,7 +179,7 @@ fn a_request_is_answered_only_by_a_round_that_begins_after_it() {
     };
     let comparison = leader.round(|leader, _| {
         let state = leader.rules.pursue_verification(Some(ticket));
-        assert!(matches!(state, VerifyState::Running { .. }), "{state:?}");
+        assert_matches!(state, VerifyState::Running { .. });
         Some(digest_of(0))
     });
     assert!(comparison.round > background.id);

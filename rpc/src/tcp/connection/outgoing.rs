@@ -375,6 +375,7 @@ impl Drop for CloseOnPanic<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::net::TcpListener;
 
     use super::*;
@@ -439,7 +440,7 @@ mod tests {
                 }
                 Ok(())
             });
-            assert!(matches!(end, ReadError::ClosedHere), "{end}");
+            assert_matches!(end, ReadError::ClosedHere, "{end}");
         });
     }
 

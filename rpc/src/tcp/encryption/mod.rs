@@ -181,7 +181,7 @@ mod tests {
     fn the_handshake_succeeds_only_with_the_same_secret() {
         let secret = Secret::from_key([7; SECRET_LEN]);
         let (asking, first) = secret.initiate(b"hello");
-        assert!(!first.windows(5).any(|bytes| bytes == b"hello"));
+        assert!(!first.array_windows().any(|bytes| bytes == b"hello"));
         assert!(Secret::from_key([8; SECRET_LEN]).respond(&first).is_none());
         let (answering, hello) = secret.respond(&first).unwrap();
         assert_eq!(hello, b"hello");

@@ -1,5 +1,7 @@
 //! Tests of the messages of the handshake.
 
+use std::assert_matches;
+
 use super::*;
 
 const ME: Identity = Identity { cluster_id: 7, node_id: 2 };
@@ -41,7 +43,7 @@ fn a_hello_that_makes_no_sense_is_refused() {
     for at in [24, 25] {
         let mut bad = good.clone();
         bad[at] = 2;
-        assert!(matches!(Hello::decode(&bad), Err(Refusal::Malformed(_))), "at {at}");
+        assert_matches!(Hello::decode(&bad), Err(Refusal::Malformed(_)), "at {at}");
     }
 }
 
@@ -92,6 +94,6 @@ fn credentials_follow_the_body_that_every_listener_knows() {
     assert_eq!(Hello::decode(&body), Ok(full));
     assert_eq!(Hello::decode(&body[..26]), Ok(plain));
     for len in 27..body.len() {
-        assert!(matches!(Hello::decode(&body[..len]), Err(Refusal::Malformed(_))), "{len}");
+        assert_matches!(Hello::decode(&body[..len]), Err(Refusal::Malformed(_)), "{len}");
     }
 }

@@ -114,9 +114,8 @@ impl Endpoint {
 
 /// The endpoint in the AWS profile, unless the access keys already work without it.
 ///
-/// Release 0.4.0 does not read the profile, and sends all requests without an explicit endpoint to Amazon. That can
-/// only have succeeded with Amazon's own keys, so those keep going there. Otherwise an upgrade could move the backups
-/// to a server that the profile names for another purpose.
+/// Amazon's own static keys always go to Amazon, so that a profile that names a server for another purpose cannot
+/// redirect the backups.
 fn profile_endpoint<'a>(
     options: &Options,
     environment: &Environment,

@@ -1,6 +1,7 @@
 //! Histories as large as those of the test suites, with many clients on one key. The checker must decide them within
 //! its time budget, which in the lab suites is one second by default (30 s in virtual time).
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
@@ -158,7 +159,7 @@ fn a_large_history_of_appends_with_one_final_get_is_decided() {
         _ => "",
     });
     operations[len - 1].action = Action::Get { found: texts.collect() };
-    assert!(matches!(decide("one get, overtaken", operations), Verdict::Illegal(_)));
+    assert_matches!(decide("one get, overtaken", operations), Verdict::Illegal(_));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! The input is the file. Its checksum is verified last, so a wrong checksum does not keep the
 //! fuzzer from reaching the parser.
 
+use std::assert_matches;
 use std::io::Cursor;
 
 use oarlock_keyspace::key::Kind;
@@ -54,7 +55,7 @@ fn import(store: &SingleReplicaStore, reader: &mut Reader<'_>, record: &KeyRecor
 
     let payload = reader.payload(record).expect("the value lies within the file");
     if restore(store, &record.key, &payload).is_ok() {
-        assert!(matches!((&obstacle, &visited), (Ok(None), Ok(None))), "{obstacle:?}, {visited:?}");
+        assert_matches!((&obstacle, &visited), (Ok(None), Ok(None)), "{obstacle:?}, {visited:?}");
         if record.kind() == Some(Kind::Stream) {
             restore(store, b"head", &head.payload()).expect("the groups alone can be restored");
         }

@@ -133,8 +133,8 @@ impl Machines {
         let spare = self.world.dir.join("spare");
         paths.insert(0, spare.clone());
         paths.push(spare);
-        for pair in paths.windows(2).filter(|pair| pair[1].exists()) {
-            std::fs::rename(&pair[1], &pair[0]).expect("the new name has just become free");
+        for [to, from] in paths.array_windows().filter(|[_, from]| from.exists()) {
+            std::fs::rename(from, to).expect("the new name has just become free");
         }
     }
 

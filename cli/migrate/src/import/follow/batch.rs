@@ -53,7 +53,8 @@ impl Effect {
                 Self::Stale(vec![(db, key.to_vec()), (number(to)?, key.to_vec())])
             }
             (b"copy", [_, key, options @ ..]) => {
-                let to = options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"db"));
+                let to =
+                    options.array_windows().rfind(|[name, _]| name.eq_ignore_ascii_case(b"db"));
                 Self::Stale(vec![(to.map_or(Ok(db), |pair| number(&pair[1]))?, key.to_vec())])
             }
             // It is unspecified which of several members at the same distance a search selects.

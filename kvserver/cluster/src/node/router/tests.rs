@@ -1,6 +1,7 @@
 //! Tests the router of a running node with two groups. The router thread normally starts every round of calls except a
 //! request's first. The test takes the place of that thread, so it can observe those rounds.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam_channel::{bounded, unbounded};
@@ -188,7 +189,7 @@ fn a_clerks_call_that_the_first_group_rejects_takes_effect_once_however_often_it
     };
 
     let rejection = RequestOutcome::from_answers(reply_of(&*first, &call(1)));
-    assert!(matches!(rejection, RequestOutcome::NotRouted { index: 1.. }), "{rejection:?}");
+    assert_matches!(rejection, RequestOutcome::NotRouted { index: 1.. });
     for (seq, count) in [(1, 1), (1, 1), (2, 2), (2, 2)] {
         assert_eq!(*reply_of(&clerks, &call(seq)), [Answer::Integer(count)]);
     }
@@ -207,7 +208,7 @@ fn a_script_is_brought_to_another_group_in_a_round_of_its_own_and_only_once() {
     test.command(&["SCRIPT", "FLUSH"]);
     for expected_rounds in [1, 2] {
         let (answers, rounds) = test.command(&["EVALSHA", HASH, "1", OF_SECOND]);
-        assert!(matches!(&answers[..], [Answer::Reply(it)] if it.starts_with(b"-NOSCRIPT")));
+        assert_matches!(&answers[..], [Answer::Reply(it)] if it.starts_with(b"-NOSCRIPT"));
         assert_eq!(rounds, expected_rounds);
     }
 }
@@ -233,7 +234,7 @@ fn the_call_of_a_script_that_no_group_has_leaves_the_other_scripts_known() {
 
     for unknown in [&"0".repeat(40), "abc"] {
         let (answers, _) = test.command(&["EVALSHA", unknown, "1", OF_SECOND]);
-        assert!(matches!(&answers[..], [Answer::Reply(it)] if it.starts_with(b"-NOSCRIPT")));
+        assert_matches!(&answers[..], [Answer::Reply(it)] if it.starts_with(b"-NOSCRIPT"));
         let destination = test.router.destination_of(&[command(&call)]);
         assert_eq!(destination, Destination::Group(SECOND.0), "{unknown}");
     }
@@ -247,7 +248,7 @@ struct LossyWay {
 
 impl End for LossyWay {
     fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
-        let is_load = args.windows(4).any(|word| word == b"LOAD");
+        let is_load = args.array_windows().any(|word| word == b"LOAD");
         if is_load && !self.has_lost.swap(true, Ordering::SeqCst) {
             return done.complete(None);
         }

@@ -1,6 +1,7 @@
 //! Tests the client updater, which keeps a node's group clients up to date. They cover which nodes' reports it
 //! receives, and what it passes on to those clients.
 
+use std::assert_matches;
 use std::sync::{Arc, mpsc};
 
 use oarlock_kvserver::Op;
@@ -63,7 +64,7 @@ fn a_node_without_a_replica_reaches_the_leader_and_notices_when_that_is_silent()
         .clients
         .call(SECOND, &ShardCommand::Broadcast(Op::DbSize), move |it| _ = sender.send(it));
     let output = outputs.recv_timeout(WAIT_TIMEOUT).unwrap();
-    assert!(matches!(output, Ok(ShardOutput::Broadcast { .. })), "{output:?}");
+    assert_matches!(output, Ok(ShardOutput::Broadcast { .. }));
 
     *nodes.node(holder).wire.questions.lock() = Questions::Fail;
     let node = nodes.node(other);

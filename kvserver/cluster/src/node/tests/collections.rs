@@ -1,5 +1,6 @@
 //! Moves of collections that have chunks.
 
+use std::assert_matches;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -134,7 +135,7 @@ fn a_list_that_expires_at_the_new_group_keeps_its_chunks_if_the_old_group_keeps_
             }]);
             let [Answer::Bytes(output)] = &*count else { panic!("{count:?}") };
             let output: ShardOutput = codec::decode(output).unwrap();
-            assert!(matches!(output, ShardOutput::Broadcast { answer: Answer::Integer(0), .. }));
+            assert_matches!(output, ShardOutput::Broadcast { answer: Answer::Integer(0), .. });
             assert!(
                 groups.second.machine.timing().next_deadline != Some(0),
                 "it would tick for ever"

@@ -1,6 +1,8 @@
 //! Tests expiry during a slot migration. At each step of the migration, keys expire and the lease on a popped element
 //! ends. The tests count these events at the point where the store publishes them.
 
+use std::assert_matches;
+
 use super::*;
 use crate::group::messages::{Cursor, MoveProgress};
 use crate::migrator::migration::Goal;
@@ -196,6 +198,6 @@ fn slot_is_not_released_while_keys_that_clients_have_seen_expire_are_unswept() {
     assert!(scene.events.expired < 600);
 
     let withdrawal = scene.step(FIRST, scene.slot_move.clone(), Step::Withdraw);
-    assert!(matches!(withdrawal, MoveProgress::Kept), "{withdrawal:?}");
+    assert_matches!(withdrawal, MoveProgress::Kept);
     assert_eq!(scene.end(Goal::Withdraw).expired, EACH_ONCE.expired + 600);
 }

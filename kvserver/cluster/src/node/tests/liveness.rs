@@ -1,5 +1,6 @@
 //! What tools are told about a node that is up, but from which the queried node has no report yet.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use oarlock_raft::{Change, ChangeError, ChangeState, PeerId};
@@ -72,7 +73,7 @@ fn a_node_removal_waits_for_the_first_poll_and_is_refused_only_after_it() {
     };
 
     let outcome = remove_at_leader(&mut nodes, false);
-    assert!(matches!(outcome, Ok(ChangeState::Committing(_))), "{outcome:?}");
+    assert_matches!(outcome, Ok(ChangeState::Committing(_)));
 
     (1..=3).for_each(|id| *nodes.node(id).wire.questions.lock() = Questions::Fail);
     let outcome = remove_at_leader(&mut nodes, true);

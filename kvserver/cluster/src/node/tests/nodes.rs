@@ -3,6 +3,7 @@
 //! complete when its step returns.
 #![expect(clippy::disallowed_methods, reason = "these tests wait for Raft in real time")]
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -205,7 +206,7 @@ impl Nodes {
         let members = vec![PLACED_BY_CONTROLLER.to_owned()];
         let command = ShardCommand::Change { settled: 1, change, members };
         let output = self.node(1).groups.clients.ask_controller(&command);
-        assert!(matches!(output, Ok(ShardOutput::Placement(_))), "{output:?}");
+        assert_matches!(output, Ok(ShardOutput::Placement(_)));
         self.wait_until("all know of the group", |nodes| {
             nodes.all.iter().all(|it| it.groups.view.is_sharded())
         });

@@ -1,5 +1,6 @@
 //! A running cluster of one node, for the tests that need leaders and a router.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -52,7 +53,7 @@ impl SingleNode {
         let members = vec![PLACED_BY_CONTROLLER.to_owned()];
         let add = ShardCommand::Change { settled: 1, change: GroupChange::Add(count), members };
         let output = single.groups().clients.ask_controller(&add);
-        assert!(matches!(output, Ok(ShardOutput::Placement(_))), "{output:?}");
+        assert_matches!(output, Ok(ShardOutput::Placement(_)));
 
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while single.node.is_moving() {

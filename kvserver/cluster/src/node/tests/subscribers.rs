@@ -1,6 +1,7 @@
 //! Tests what happens to a node's pub/sub subscribers if the node does not observe every change to the list of groups.
 //! That occurs when a lagging node applies several changes at once.
 
+use std::assert_matches;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
 use std::sync::{Arc, mpsc};
@@ -157,7 +158,7 @@ fn no_subscription_begins_with_the_client_of_a_groups_earlier_bootstrap() {
     node.groups.clients.others.write().get_mut(&SECOND).unwrap().first_generation += 1;
 
     let result = catch_up(node);
-    assert!(matches!(result, Err(ExecuteError::NoLeader { .. })), "{result:?}");
+    assert_matches!(result, Err(ExecuteError::NoLeader { .. }));
 }
 
 #[virtual_time::test]

@@ -1,5 +1,7 @@
 //! Tests the rollback of a configuration change, at each step of the migration of the slot that holds the test's keys.
 
+use std::assert_matches;
+
 use super::*;
 use crate::group::messages::MoveProgress;
 use crate::migrator::migration::Goal;
@@ -81,7 +83,7 @@ fn a_change_that_is_withdrawn_at_any_step_leaves_all_keys_and_slots_at_the_old_g
         while groups.step(&mut deposed) {}
         groups.call(FIRST, &ShardCommand::Settle(2));
         let settled = groups.call(FIRST, &ShardCommand::SettleWithdrawn { num: 2, kept });
-        assert!(matches!(settled, ShardOutput::Progress(MoveProgress::Done)));
+        assert_matches!(settled, ShardOutput::Progress(MoveProgress::Done));
 
         let returning = groups.ask_controller(&ShardCommand::Placement);
         groups.run(Migration::all(&returning, PAGE_BYTES));

@@ -1,5 +1,7 @@
 //! Tests of the commands that inspect keys of any type.
 
+use std::assert_matches;
+
 use crate::collection::tests::TestStore;
 use crate::keyspace::Keyspace;
 use crate::operation::{Op, Protocol};
@@ -20,7 +22,7 @@ fn only_a_scan_with_the_type_option_has_a_typed_operation() {
         let words = line.split(' ').map(Into::into).collect();
         typed_scan_of(&Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words })
     };
-    assert!(matches!(typed("SCAN 7 TYPE hash"), Some(Op::ScanKind { cursor: 7, .. })));
+    assert_matches!(typed("SCAN 7 TYPE hash"), Some(Op::ScanKind { cursor: 7, .. }));
     assert_eq!(typed("SCAN 7 MATCH type"), None);
 }
 

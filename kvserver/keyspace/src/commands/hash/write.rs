@@ -1,5 +1,7 @@
 //! The commands that change a hash.
 
+use std::fmt::NumBuffer;
+
 use rustc_apfloat::Float;
 
 use super::value::{HASH, Hash};
@@ -135,7 +137,7 @@ fn hincrby(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let number = number.ok_or_else(|| CommandError::new("hash value is not an integer"))?;
     let sum = number.checked_add(increment).ok_or(OpError::Overflow)?;
 
-    hash.update(field, itoa::Buffer::new().format(sum).as_bytes())?;
+    hash.update(field, sum.format_into(&mut NumBuffer::new()).as_bytes())?;
     context.data.save(hash.close(), "hincrby");
     Ok(Reply::Integer(sum))
 }

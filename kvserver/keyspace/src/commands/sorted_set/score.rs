@@ -2,6 +2,8 @@
 //!
 //! A score is any 64-bit floating-point number but NaN.
 
+use std::fmt::NumBuffer;
+
 use crate::budget::Budget;
 use crate::commands::elements::parse_double;
 use crate::commands::prelude::*;
@@ -44,11 +46,11 @@ pub(super) fn to_text(score: f64) -> String {
         return [sign, "inf"].concat();
     }
     if size <= INTEGER_MAX && size as i64 as f64 == size {
-        return [sign, itoa::Buffer::new().format(size as i64)].concat();
+        return [sign, (size as i64).format_into(&mut NumBuffer::new())].concat();
     }
 
     let (digits, scale) = shortest_digits(size);
-    format_digits(sign, itoa::Buffer::new().format(digits), scale)
+    format_digits(sign, digits.format_into(&mut NumBuffer::new()), scale)
 }
 
 /// The shortest decimal digits of a positive number, without trailing zeros, and the power of ten of the last digit.

@@ -1,5 +1,7 @@
 //! The id of a stream's entry: in arguments, in replies, and as bytes.
 
+use std::fmt::NumBuffer;
+
 use crate::commands::prelude::*;
 use crate::encoding::{put_varint, take_varint};
 
@@ -105,8 +107,10 @@ impl StreamId {
 
     /// The id as clients write it.
     pub(super) fn to_text(self) -> Vec<u8> {
-        let [mut millis, mut sequence] = [itoa::Buffer::new(); 2];
-        [millis.format(self.millis), "-", sequence.format(self.sequence)].concat().into_bytes()
+        let [mut millis, mut sequence] = [NumBuffer::new(), NumBuffer::new()];
+        [self.millis.format_into(&mut millis), "-", self.sequence.format_into(&mut sequence)]
+            .concat()
+            .into_bytes()
     }
 }
 

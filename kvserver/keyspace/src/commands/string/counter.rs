@@ -1,5 +1,7 @@
 //! The commands that increment or decrement a string that holds a decimal integer.
 
+use std::fmt::NumBuffer;
+
 use crate::commands::prelude::*;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
@@ -94,7 +96,7 @@ pub(crate) fn add(data: &mut Database<'_>, key: &[u8], increment: i64) -> Result
     };
 
     let sum = number.checked_add(increment).ok_or(OpError::Overflow)?;
-    data.put(key, itoa::Buffer::new().format(sum).as_bytes(), deadline)?;
+    data.put(key, sum.format_into(&mut NumBuffer::new()).as_bytes(), deadline)?;
     data.notify(EventClass::STRING, "incrby", key);
     Ok(sum)
 }

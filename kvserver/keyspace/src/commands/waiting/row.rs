@@ -79,19 +79,14 @@ pub(crate) enum Probe {
     Due,
     /// The command found elements but did not pop them, because the store has no capacity for another lease. A lease
     /// keeps popped elements for redelivery until they are acknowledged.
-    ///
-    /// The encoding is compatible with a sender that runs release 0.2.0. That release decodes this result as `Pinned`
-    /// with the wrong number of arguments, so it ignores the arguments and keeps waiting.
     NoRoom,
     /// Like `Empty`, but the call's stream consumer has been idle for a long time, and executing the command would
     /// reset its idle time.
-    ///
-    /// As with `NoRoom`, release 0.2.0 decodes this result as an invalid `Pinned`, and keeps waiting.
     Idle,
     /// Like `Empty`, or like `Idle` if `is_consumer_idle` is set. After `millis`, the call may find data even if its
     /// keys have not been written, so it must probe again then.
     ///
-    /// Only a call with `CLAIM` gets this result, and the releases that cannot decode it never send such a probe.
+    /// Only a call with `CLAIM` gets this result.
     Later { millis: u64, is_consumer_idle: bool },
 }
 

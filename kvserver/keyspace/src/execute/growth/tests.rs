@@ -1,5 +1,7 @@
 //! Tests of which writes a full store accepts and which it refuses.
 
+use std::assert_matches;
+
 use crate::collection::tests::TestStore;
 use crate::{Answer, Batch, ClientFlags, Level, Op, OpError, Protocol, execute_in_batch};
 
@@ -146,7 +148,7 @@ fn a_script_that_takes_a_job_succeeds_after_consumers_have_used_up_their_reserve
     for mut store in full_stores() {
         repeat_until_refused(&mut store, CONSUMER, "RPUSH queue BIG");
         let fetch = "EVAL redis.call('set','lock',ARGV[1]:sub(1,19000))~return~redis.call('rpoplpush','queue','active') 0 BIG";
-        assert!(matches!(send(&mut store, PRODUCER, fetch)[..], [Answer::Taken(_)]));
+        assert_matches!(send(&mut store, PRODUCER, fetch)[..], [Answer::Taken(_)]);
     }
 }
 
@@ -236,10 +238,7 @@ fn an_answer_is_marked_as_taken_only_if_elements_were_taken_and_the_client_asked
         let answers = send(&mut store, PRODUCER, transaction);
         assert_eq!(matches!(answers[..], [Answer::Taken(_)]), has_taken, "{transaction}");
     }
-    assert!(matches!(
-        send(&mut store, ClientFlags::default(), "LPOP queue")[..],
-        [Answer::Reply(_)]
-    ));
+    assert_matches!(send(&mut store, ClientFlags::default(), "LPOP queue")[..], [Answer::Reply(_)]);
 }
 
 #[test]
@@ -375,7 +374,7 @@ fn removing_a_score_range_counts_as_consuming_only_if_the_unit_adds_no_data() {
     let [mut store, _] = full_stores();
     assert!(is_refused(&mut store, PRODUCER, "ZREMRANGEBYSCORE window 0 1; RPUSH queue BIG"));
     let answers = send(&mut store, PRODUCER, "ZREMRANGEBYSCORE window 0 1");
-    assert!(matches!(answers[..], [Answer::Taken(_)]));
+    assert_matches!(answers[..], [Answer::Taken(_)]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Every operation against a table of cases, and the guarantees of a scan while keys change.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use oarlock_storage::Payload;
@@ -193,8 +194,9 @@ fn request_may_scan_only_a_limited_number_of_keys() {
     let scan = Op::Scan { cursor: 0, count: 10, pattern: None };
     let budget = &mut after_scanning(SCAN_BEGIN_KEYS_MAX - 3);
     assert_eq!(within(&mut data, &keys, budget), Answer::List(Vec::new()));
-    assert!(
-        matches!(within(&mut data, &scan, budget), Answer::Page { .. }),
+    assert_matches!(
+        within(&mut data, &scan, budget),
+        Answer::Page { .. },
         "the last one may go further"
     );
     for op in [keys, scan] {
@@ -215,7 +217,7 @@ fn long_patterns_use_up_the_budget_sooner() {
     );
     assert!(budget.spent().steps > 10 * KEY_BYTES_MAX, "{:?}", budget.spent);
     let budget = &mut after_scanning(SCAN_BEGIN_KEYS_MAX - 1);
-    assert!(matches!(within(&mut data, &keys("a*"), budget), Answer::List(_)));
+    assert_matches!(within(&mut data, &keys("a*"), budget), Answer::List(_));
     let budget = after_scanning(16 * SCAN_BEGIN_KEYS_MAX);
     let work = Work::ScanKey { len: 1, comparisons: 0, comparisons_max: 0 };
     assert_eq!(budget.charge_scanned_key(work), Err(OpError::AnswerTooLarge));

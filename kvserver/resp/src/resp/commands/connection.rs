@@ -171,7 +171,8 @@ pub(in crate::resp) fn credentials_in<'a>(
         ("auth", [_, password]) => Some((DEFAULT_USER.as_bytes(), password)),
         ("auth", [_, user, password]) => Some((user, password)),
         ("hello", [_, _, options @ ..]) => {
-            let option = options.windows(3).find(|words| words[0].eq_ignore_ascii_case(b"AUTH"))?;
+            let option =
+                options.array_windows().find(|[name, _, _]| name.eq_ignore_ascii_case(b"AUTH"))?;
             Some((&option[1], &option[2]))
         }
         _ => None,

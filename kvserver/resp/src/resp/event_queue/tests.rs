@@ -1,5 +1,6 @@
 //! The poller on real sockets.
 
+use std::assert_matches;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
@@ -27,12 +28,12 @@ fn ready_socket_is_reported_by_every_wait_until_it_is_removed() {
     far.write_all(b"x").unwrap();
     for _ in 0..2 {
         let ready = poller.wait(Some(in_ms(5000))).unwrap();
-        assert!(matches!(ready[..], [Ready { token: 7, is_readable: true, is_gone: false, .. }]));
+        assert_matches!(ready[..], [Ready { token: 7, is_readable: true, is_gone: false, .. }]);
     }
 
     poller.modify(&near, 7, Interest { read: false, write: true, end: false }).unwrap();
     let ready = poller.wait(Some(in_ms(5000))).unwrap();
-    assert!(matches!(ready[..], [Ready { token: 7, is_readable: false, is_gone: false, .. }]));
+    assert_matches!(ready[..], [Ready { token: 7, is_readable: false, is_gone: false, .. }]);
 
     near.read_exact(&mut [0]).unwrap();
     poller.remove(&near).unwrap();

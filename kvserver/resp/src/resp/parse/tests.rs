@@ -145,7 +145,7 @@ proptest! {
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(bytes.len() + 1)).collect();
         cuts.extend([0, bytes.len()]);
         cuts.sort_unstable();
-        let pieces: Vec<&[u8]> = cuts.windows(2).map(|cut| &bytes[cut[0]..cut[1]]).collect();
+        let pieces: Vec<&[u8]> = cuts.array_windows().map(|&[from, to]| &bytes[from..to]).collect();
         let whole = parse_all(ParseLimits::NORMAL, &[&bytes]);
         prop_assert_eq!(parse_all(ParseLimits::NORMAL, &pieces), whole.clone());
         let single: Vec<&[u8]> = bytes.chunks(1).collect();

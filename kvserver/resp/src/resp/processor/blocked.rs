@@ -59,7 +59,7 @@ pub(super) struct Blocked {
     call: WaitingCall,
     /// About how much memory the arguments take.
     bytes: usize,
-    blocked: BlockedClient,
+    client: BlockedClient,
     /// The attempt to send next. `None` during an attempt, and during sleep.
     next: Option<Attempt>,
     /// The attempt that was sent last.
@@ -97,7 +97,7 @@ impl Blocked {
         let listeners = front.listeners.clone().ok_or_else(|| {
             CommandError::new("this store cannot wait; use a command that does not block")
         })?;
-        let (blocked, attempt) =
+        let (client, attempt) =
             BlockedClient::join(listeners, &call, state.expects_data, state.waker());
         let telling = front.awaited.note_own(call.keys().map(|key| key.position()), now);
         state.client.update(|details| details.telling = telling);
@@ -107,7 +107,7 @@ impl Blocked {
             deadline: call.timeout().and_then(|timeout| now.checked_add(timeout)),
             call: call.with_refresh(),
             bytes,
-            blocked,
+            client,
             next: Some(attempt),
             last: None,
             repeats_at: None,
@@ -171,7 +171,7 @@ impl Blocked {
             _ if self.repeats_at.is_some() => self.sleep(until),
             _ if is_paused && (!has_timed_out || self.is_about_to_take()) => self.sleep(until),
             _ if must_end && (self.is_finding_old || self.finding == Finding::Ready) => {
-                self.blocked.take_call();
+                self.client.take_call();
                 let attempt = self.call.attempt_at_time_out(self.finding);
                 Step::Attempt(self.request(attempt))
             }
@@ -186,7 +186,7 @@ impl Blocked {
 
     fn attempt_or_sleep(&mut self, until: Option<Instant>, now: Instant) -> Step {
         let timed = self.probes_at.take_if(|at| *at <= now).map(|_| Attempt::Probe);
-        if let Some(attempt) = self.next.take().or_else(|| self.blocked.take_call()).or(timed) {
+        if let Some(attempt) = self.next.take().or_else(|| self.client.take_call()).or(timed) {
             return Step::Attempt(self.request(attempt));
         }
         self.sleep(until.into_iter().chain(self.probes_at).min())
@@ -227,14 +227,14 @@ impl Blocked {
             Finding::Reply => {
                 let error_code = error_code_of(answer);
                 if error_code.is_none() {
-                    self.blocked.set_taken();
+                    self.client.set_taken();
                 }
                 state.expects_data = error_code.is_none() && !self.has_slept;
                 Outcome::Answered { answer, error_code }
             }
             _ if self.is_evicted => Outcome::GivesUp(Ok(Reply::NullArray)),
             finding => {
-                self.next = self.blocked.next_attempt(finding);
+                self.next = self.client.next_attempt(finding);
                 self.finding = finding;
                 self.is_finding_old = !has_looked;
                 self.is_next_owed = finding != Finding::Nothing;

@@ -1,5 +1,6 @@
 //! Transactions that join a pipeline, and reads among its writes.
 
+use std::assert_matches;
 use std::fmt::Write as _;
 
 use super::*;
@@ -114,7 +115,7 @@ fn a_transaction_whose_results_did_not_all_fit_is_read_again_as_a_whole() {
     processor
         .feed(b"GET a\r\nMULTI\r\nGET b\r\nGET c\r\nEXEC\r\nMULTI\r\nGET d\r\nGET e\r\nEXEC\r\n");
     let next = processor.advance(std::time::Instant::now(), &mut out);
-    assert!(matches!(next, Next::Ask(request) if request.ops.len() == 5));
+    assert_matches!(next, Next::Ask(request) if request.ops.len() == 5);
 
     // Returns where the transactions are in the next request.
     let mut answer = |answers: Vec<Answer>| {

@@ -36,7 +36,7 @@ impl TlsSession for PlainSession {
             received = received.strip_prefix(CLIENT_HELLO).unwrap();
             self.unsent.extend_from_slice(b"+hello\r\n");
         }
-        clear.extend_from_slice(received.strip_prefix(WRITE_HEADER).unwrap_or(received));
+        clear.extend_from_slice(received.trim_prefix(WRITE_HEADER));
         Ok(())
     }
 

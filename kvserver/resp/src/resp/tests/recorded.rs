@@ -91,7 +91,8 @@ fn replay(case: &Case, pipeline_len: usize) -> Result<(), String> {
 
 /// Removes one whole reply from the front of `input`, and appends its tokens to `tokens`.
 fn take_reply(input: &mut &[u8], tokens: &mut Vec<String>) {
-    let end = input.windows(2).position(|pair| pair == b"\r\n").expect("a reply to each command");
+    let end =
+        input.array_windows().position(|pair| pair == b"\r\n").expect("a reply to each command");
     let kind = char::from(input[0]);
     let text = &input[1..end];
     let head = String::from_utf8_lossy(&input[..end]).into_owned();

@@ -1,6 +1,7 @@
 //! Connections on real sockets. The test takes the place of the event loop, and so fixes the order of
 //! their events.
 
+use std::assert_matches;
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::time::Instant;
@@ -100,7 +101,7 @@ fn an_error_that_clients_retry_rejects_the_commands_in_the_backlog_too() {
     let (_client, mut socket) = connect(&front);
     let now = Instant::now();
     socket.feed(b"PING\r\nINCR n\r\n", &front, now);
-    assert!(matches!(advance(&mut socket, now), Next::Ask(_)));
+    assert_matches!(advance(&mut socket, now), Next::Ask(_));
 
     // The client is far ahead of its first reply, which is unsent.
     socket.feed(&writes(64), &front, now);
@@ -110,7 +111,7 @@ fn an_error_that_clients_retry_rejects_the_commands_in_the_backlog_too() {
 
     assert!(socket.answer(Err(&ExecuteError::Busy), Duration::ZERO, now).is_none());
     let next = advance(&mut socket, now);
-    assert!(matches!(next, Next::NeedsInput), "no further command goes to the store");
+    assert_matches!(next, Next::NeedsInput, "no further command goes to the store");
 }
 
 #[virtual_time::test]
@@ -125,10 +126,10 @@ fn a_pop_is_not_retried_if_its_user_loses_the_permission_during_an_attempt() {
         let answers = admin.store.execute_now(probe.ops.into_vec()).unwrap();
 
         admin.send_lines(change);
-        assert!(matches!(advance(&mut socket, now), Next::NeedsAnswers));
+        assert_matches!(advance(&mut socket, now), Next::NeedsAnswers);
         assert!(socket.answer(Ok(&answers), Duration::ZERO, now).is_none());
         let next = advance(&mut socket, now);
-        assert!(matches!(next, Next::Close), "{change}: {next:?}");
+        assert_matches!(next, Next::Close, "{change}: {next:?}");
     }
 }
 
@@ -143,12 +144,12 @@ fn a_subscription_gets_no_error_but_waits_or_leaves_a_node_without_a_leader() {
         let (_client, mut socket) = connect_with(&front, Some(handle));
         let now = Instant::now();
         socket.feed(b"SUBSCRIBE quiet\r\n", &front, now);
-        assert!(matches!(advance(&mut socket, now), Next::Sleeps));
+        assert_matches!(advance(&mut socket, now), Next::Sleeps);
 
         // An election is no reason to leave.
         let failure = CatchUpResult { token: 0, offset: 0, result: Err(ExecuteError::Busy) };
         socket.on_caught_up(&failure, now);
-        assert!(matches!(advance(&mut socket, now + Duration::from_secs(1)), Next::Sleeps));
+        assert_matches!(advance(&mut socket, now + Duration::from_secs(1)), Next::Sleeps);
         assert_eq!(store.state.lock().catching_up.as_ref().unwrap().len(), 2);
 
         let next = advance(&mut socket, now + Duration::from_secs(10));
@@ -169,13 +170,13 @@ fn a_consumer_waits_on_if_the_write_of_its_idle_time_is_refused() {
     let answers = admin.store.execute_now(probe.ops.into_vec()).unwrap();
     assert!(socket.answer(Ok(&answers), Duration::ZERO, now).is_none());
 
-    assert!(matches!(advance(&mut socket, now), Next::Ask(write) if !write.ops[0].is_read()));
+    assert_matches!(advance(&mut socket, now), Next::Ask(write) if !write.ops[0].is_read());
     assert!(socket.answer(Err(&ExecuteError::Busy), Duration::ZERO, now).is_none());
 
     let late = now + Duration::from_secs(1);
-    assert!(matches!(advance(&mut socket, late), Next::Ask(probe) if probe.ops[0].is_read()));
+    assert_matches!(advance(&mut socket, late), Next::Ask(probe) if probe.ops[0].is_read());
     assert!(socket.answer(Ok(&answers), Duration::ZERO, late).is_none());
-    assert!(matches!(advance(&mut socket, late), Next::Ask(_)), "the next command is executed");
+    assert_matches!(advance(&mut socket, late), Next::Ask(_), "the next command is executed");
 }
 
 #[virtual_time::test]
@@ -185,7 +186,7 @@ fn the_fence_after_the_last_write_of_an_evicted_client_ends() {
     let (_tracking_end, mut tracking) = connect_with(&front, Some(handle));
     let now = Instant::now();
     tracking.feed(b"HELLO 3\r\nCLIENT TRACKING ON BCAST\r\n", &front, now);
-    assert!(matches!(advance(&mut tracking, now), Next::NeedsInput));
+    assert_matches!(advance(&mut tracking, now), Next::NeedsInput);
 
     let (_client, mut socket) = connect(&front);
     socket.feed(b"SET k v\r\n", &front, now);

@@ -57,7 +57,7 @@ impl FromStr for FieldRange {
         };
 
         // Hadoop's options spell the range with `-k` in front.
-        let text = text.strip_prefix("-k").unwrap_or(text);
+        let text = text.trim_prefix("-k");
         let (first, last) = match text.split_once(',') {
             Some((first, last)) => (field(first)?, Some(field(last)?)),
             None => (field(text)?, None),
@@ -277,8 +277,8 @@ mod tests {
             let (key, value) = layout.record(&keys, line.as_bytes(), &mut scratch);
             (key.to_vec(), value.to_vec())
         };
-        for pair in lines.windows(2) {
-            assert!(record(pair[0]) < record(pair[1]), "{pair:?}");
+        for [a, b] in lines.array_windows() {
+            assert!(record(a) < record(b), "{a:?}, {b:?}");
         }
     }
 

@@ -390,7 +390,7 @@ fn for_each_line(
                 bytes_max >> 20
             )));
         }
-        f(line.strip_suffix(b"\n").unwrap_or(&line))?;
+        f(line.trim_suffix(b"\n"))?;
         line.clear();
     }
     Ok(())

@@ -1,5 +1,7 @@
 //! The limits on the messages in flight to one follower.
 
+use std::assert_matches;
+
 use super::*;
 use crate::types::Snapshot;
 
@@ -142,13 +144,13 @@ fn two_replies_to_a_chunk_do_not_send_the_next_twice() {
     };
     sent_at(&mut follower, Some(at.now));
     follower.on_chunk_reply(9, Some(10), at.now);
-    assert!(matches!(follower.next_message(&at), Due::Now(NextMessage::Chunk)));
+    assert_matches!(follower.next_message(&at), Due::Now(NextMessage::Chunk));
     assert_eq!(sent_at(&mut follower, Some(at.now)), None);
     at.now += Duration::from_millis(1);
     follower.on_chunk_reply(9, Some(10), at.now);
-    assert!(matches!(follower.next_message(&at), Due::At(_)), "it is on its way");
+    assert_matches!(follower.next_message(&at), Due::At(_), "it is on its way");
     follower.on_chunk_reply(9, Some(20), at.now);
-    assert!(matches!(follower.next_message(&at), Due::Now(NextMessage::Chunk)));
+    assert_matches!(follower.next_message(&at), Due::Now(NextMessage::Chunk));
 }
 
 /// On a slow link the first probe takes longer than a heartbeat interval. Resending its entries
@@ -192,9 +194,9 @@ fn entries_that_are_being_transferred_are_not_sent_again() {
     let later = leader_view(at.now + 2 * at.reply_timeout);
     follower.on_transfer(later.now);
     _ = follower.next_message(&later);
-    assert!(matches!(follower.mode, ReplicationMode::Replicate));
+    assert_matches!(follower.mode, ReplicationMode::Replicate);
     assert_eq!(follower.last_contact, later.now);
 
     _ = follower.next_message(&leader_view(later.now + at.reply_timeout));
-    assert!(matches!(follower.mode, ReplicationMode::Probe), "the transfer has stopped");
+    assert_matches!(follower.mode, ReplicationMode::Probe, "the transfer has stopped");
 }

@@ -1,5 +1,7 @@
 //! The ways in which Amazon S3, Google Cloud Storage, Cloudflare R2 and Backblaze B2 differ.
 
+use std::assert_matches;
+
 use super::mock::{Mock, STATIC_KEYS, error, ok, open, response};
 use crate::credentials::Keys;
 use crate::environment::Environment;
@@ -101,9 +103,9 @@ fn an_object_that_looks_like_an_error_is_returned() {
 #[test]
 fn only_reading_an_object_reports_it_as_missing() {
     let bucket = Mock::replying(vec![error(404, "NoSuchKey")]).bucket();
-    assert!(matches!(bucket.get("a"), Err(Error::Missing(_))));
-    assert!(matches!(bucket.put("a", b""), Err(Error::Failed(_))));
-    assert!(matches!(bucket.objects(), Err(Error::Failed(why)) if why.contains("--s3-addressing")));
+    assert_matches!(bucket.get("a"), Err(Error::Missing(_)));
+    assert_matches!(bucket.put("a", b""), Err(Error::Failed(_)));
+    assert_matches!(bucket.objects(), Err(Error::Failed(why)) if why.contains("--s3-addressing"));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! Because of these reconnects, a node often receives a subscription just after it has lost its leader. The
 //! [subscriber](super::subscriber) module checks that no subscription gets an error reply.
 
+use std::assert_matches;
 use std::thread;
 
 use oarlock_cli::resp::Reply;
@@ -28,8 +29,9 @@ fn stay_subscribed(world: &'static World, node: Host) {
     while world.has_faults() {
         if client.is_connected() {
             let heard = listen(&mut client, secs(1));
-            assert!(
-                matches!(heard, Heard::Nothing | Heard::End),
+            assert_matches!(
+                heard,
+                Heard::Nothing | Heard::End,
                 "a silent channel has sent {heard:?}"
             );
         } else {

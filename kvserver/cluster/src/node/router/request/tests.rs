@@ -1,5 +1,6 @@
 //! The rounds of one request, with a cluster view and group replies that the test supplies.
 
+use std::assert_matches;
 use std::mem;
 use std::sync::{Arc, mpsc};
 
@@ -199,7 +200,7 @@ fn a_group_that_fails_takes_no_answer_from_the_commands_for_another() {
         let pipeline_reply =
             answered(&[Answer::Integer(2), Answer::Reply(unknown.as_str().into())]);
         assert_eq!(results[..3], [answered(&[Answer::Integer(1)]), Err(error), pipeline_reply]);
-        assert!(matches!(results[3], Err(ExecuteError::NoLeader { .. })), "{:?}", results[3]);
+        assert_matches!(results[3], Err(ExecuteError::NoLeader { .. }), "{:?}", results[3]);
     }
 }
 

@@ -170,11 +170,11 @@ impl<'a> Sample<'a> {
     /// blank, or a comma between digits.
     fn looks_like_text(&self) -> bool {
         let is_digit = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_digit);
-        let mut neighbours = self.rows.iter().flat_map(|row| row.fields.windows(2));
+        let mut neighbours = self.rows.iter().flat_map(|row| row.fields.array_windows());
 
-        neighbours.all(|pair| {
-            let is_in_number = is_digit(pair[0].last()) && is_digit(pair[1].first());
-            let is_punctuation = pair[1].starts_with(b" ");
+        neighbours.all(|[left, right]| {
+            let is_in_number = is_digit(left.last()) && is_digit(right.first());
+            let is_punctuation = right.starts_with(b" ");
             match self.syntax.delimiter {
                 b',' => is_in_number || is_punctuation,
                 b';' => is_punctuation,

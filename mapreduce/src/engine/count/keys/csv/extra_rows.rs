@@ -166,7 +166,7 @@ impl HeaderMark {
     /// Whether `row` is the header. It may begin with a byte-order mark, if files were concatenated
     /// with `cat`.
     fn matches(self, row: &[u8]) -> bool {
-        let row = row.strip_prefix(BOM).unwrap_or(row).trim_ascii_end();
+        let row = row.trim_prefix(BOM).trim_ascii_end();
         row.len() == self.bytes && crc32fast::hash(row) == self.checksum
     }
 }

@@ -291,7 +291,8 @@ impl<'a> Samples<'a> {
             let is_padded_title = row.filled_cells() == 1 && is_set_apart;
             sample.width > 1 && (row.fields.len() == 1 || row.is_comment() || is_padded_title)
         };
-        let titles = sample.rows.windows(2).take_while(|pair| is_title(&pair[0], &pair[1])).count();
+        let titles =
+            sample.rows.array_windows().take_while(|[row, next]| is_title(row, next)).count();
         let is_table = |rows: &[Row]| rows.iter().all(|row| row.fields.len() == sample.width);
         let has_titles = titles > 0 && is_table(&sample.rows[titles..]);
 
@@ -441,7 +442,7 @@ impl<'a> Header<'a> {
         let stands_above_words =
             below(self.column).any(|cell| !cell.is_empty() && !is_number(&cell));
         let numbers: Vec<u64> = cells.iter().filter_map(|cell| cell.parse().ok()).collect();
-        let counts_upwards = numbers.windows(2).all(|pair| pair[0].checked_add(1) == Some(pair[1]));
+        let counts_upwards = numbers.array_windows().all(|&[a, b]| a.checked_add(1) == Some(b));
         if stands_above_words || (numbers.len() > 1 && counts_upwards && !is_number(&cells[0])) {
             return false;
         }

@@ -70,7 +70,7 @@ pub(super) fn find(text: &[u8], layout: CsvLayout) -> Option<(usize, &'static st
         end = found + memchr::memchr(b'\n', &text[found..])? + 1;
 
         let line = &text[start..end];
-        let line = line.strip_prefix(BOM).unwrap_or(line);
+        let line = line.trim_prefix(BOM);
         let mut row = Row { fields: Vec::new(), start, end };
         each_field(line, layout.syntax, |start, end, _| {
             row.fields.push(&line[start..end]);
