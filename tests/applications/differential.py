@@ -168,7 +168,6 @@ def report(seed, protocol, steps, difference):
 
 
 def connect_when_ready(address):
-    """A new cluster takes commands on collections once it has reached level 2."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     while time.monotonic() < deadline:
         with contextlib.suppress(ConnectionRefusedError):

@@ -47,9 +47,6 @@ def tag_within(first, last):
 
 def place_groups(cluster):
     cluster.leader()
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while '"level": 1' in cluster.operate("status", "--json") and time.monotonic() < deadline:
-        time.sleep(0.1)
     cluster.operate("group", "replicas", "3")
     for _ in range(GROUPS - 1):
         cluster.operate("group", "add")

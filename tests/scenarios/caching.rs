@@ -20,9 +20,7 @@ impl Tracking {
         let mut redis = wait_for("a connection", || client.get_connection().ok());
         let (sender, pushes) = channel();
         redis.set_push_sender(sender);
-        wait_for("the level", || {
-            query::<()>(&mut redis, "CONFIG SET tracking-table-max-keys 9").ok()
-        });
+        query::<()>(&mut redis, "CONFIG SET tracking-table-max-keys 9").unwrap();
         execute(&mut redis, "CLIENT TRACKING ON NOLOOP");
         Self { redis, pushes }
     }

@@ -1,5 +1,4 @@
-//! Tests of Redis function libraries (`FUNCTION`): in newly added groups, at an old feature level,
-//! and in dumps.
+//! Tests of Redis function libraries (`FUNCTION`): in newly added groups, and in dumps.
 
 use redis::Commands as _;
 
@@ -14,9 +13,7 @@ fn a_new_group_gets_the_functions_and_the_times_of_fields() {
         end)";
     let nodes = Nodes::start();
     let redis = &mut nodes.redis(1);
-    wait_for("the level has functions", || {
-        redis::cmd("FUNCTION").arg("LOAD").arg(library).exec(redis).ok()
-    });
+    redis::cmd("FUNCTION").arg("LOAD").arg(library).exec(redis).unwrap();
 
     let expiry_of =
         |redis: &mut _, key| query::<[u64; 1]>(redis, &format!("HPEXPIRETIME {key} FIELDS 1 long"));
@@ -44,7 +41,7 @@ fn a_new_group_gets_the_functions_and_the_times_of_fields() {
 fn all_libraries_that_have_loaded_are_restored_and_their_steps_have_a_limit() {
     let nodes = Nodes::start();
     let redis = &mut nodes.redis(nodes.leader());
-    wait_for("the level has functions", || query::<()>(redis, "FUNCTION LIST").ok());
+    query::<()>(redis, "FUNCTION LIST").unwrap();
     let load = |redis: &mut redis::Connection, nth: usize, steps: u32| {
         let code = format!(
             "#!lua name=l{nth}\nfor _ = 1, {steps} do end redis.register_function('f{nth}', function() end)"

@@ -55,9 +55,6 @@ fn assert_that_the_commands_are_postponed(nodes: &Nodes) {
         })
     };
     let mut redis = nodes.redis(1);
-    // Wait for feature level 2, because level 1 never postpones a command. A new cluster begins at
-    // level 1 if one of its nodes is slow to start.
-    wait_for("level 2", || info_number(&mut redis, "raft_level").filter(|&level| level >= 2));
     // Make one write before counting entries. It waits for the entries that bootstrap the cluster
     // and open a session, so those are not counted.
     let () = redis.del(key).unwrap();

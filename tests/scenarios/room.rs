@@ -10,10 +10,9 @@ use crate::support::processes::{Nodes, info_number, wait_for};
 fn cluster_with(settings: &str) -> (Nodes, redis::Connection) {
     let nodes = Nodes::start();
     let mut redis = nodes.redis(nodes.leader() % 3 + 1);
-    // This setting needs feature level 4.
     let line = format!("CONFIG SET reserve-keys notes:* {settings}");
     let line = line.trim_end();
-    wait_for("the level has risen", || query::<()>(&mut redis, line).ok());
+    query::<()>(&mut redis, line).unwrap();
     (nodes, redis)
 }
 
@@ -47,7 +46,6 @@ fn fill(producer: &mut redis::Connection, push: &str) -> usize {
 
 #[virtual_time::test]
 fn a_retry_on_another_connection_is_accepted_although_producers_keep_the_store_full() {
-    // The setting requires level 5.
     let (nodes, mut admin) = cluster_with("maxmemory 1mb reserve-users nobody");
     let gateway = Gateway::start(&addrs_of(&nodes), "");
     let push = format!("LPUSH jobs {}", "j".repeat(10_000));

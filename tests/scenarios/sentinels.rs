@@ -224,7 +224,7 @@ fn a_sentinel_address_takes_the_options_that_clients_give_all_their_connections(
     let mut sentinel = scene.sentinel(master);
     execute(&mut sentinel, "CLIENT NO-EVICT ON");
     execute(&mut sentinel, "CLIENT NO-TOUCH ON");
-    wait_for("level 3", || query::<()>(&mut sentinel, "CLIENT TRACKING ON BCAST").ok());
+    query::<()>(&mut sentinel, "CLIENT TRACKING ON BCAST").unwrap();
     let info: String = query(&mut scene.nodes.redis(master), "INFO clients").unwrap();
     assert!(info.contains("tracking_clients:0"), "{info}");
 }

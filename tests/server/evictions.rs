@@ -16,7 +16,7 @@ fn eviction_keeps_the_limit_and_the_keys_that_are_read_and_all_replicas_agree() 
     let follower = nodes.leader() % 3 + 1;
     let redis = &mut nodes.redis(follower);
     let policy = format!("CONFIG SET maxmemory {MAXMEMORY} maxmemory-policy allkeys-lru");
-    wait_for("the level has eviction", || query::<()>(redis, &policy).ok());
+    query::<()>(redis, &policy).unwrap();
     let mut term = nodes.leadership().term;
     let () = redis.set("hot", "stays").unwrap();
 
@@ -60,7 +60,7 @@ fn health_finds_a_pause_but_no_fault_in_a_full_cache_and_an_import_evicts_nothin
     let leader = nodes.leader();
     let redis = &mut nodes.redis(leader);
     let policy = "CONFIG SET maxmemory 1000 maxmemory-policy allkeys-lru";
-    wait_for("the level has eviction", || query::<()>(redis, policy).ok());
+    query::<()>(redis, policy).unwrap();
     let () = redis.set("jobs", &[0_u8; 990]).unwrap();
 
     let addr = nodes.client_addr(leader);
@@ -125,7 +125,7 @@ fn writers_of_large_values_wait_for_the_eviction_of_small_keys() {
     let nodes = Nodes::start();
     let follower = nodes.leader() % 3 + 1;
     let policy = "CONFIG SET maxmemory 8m maxmemory-policy allkeys-lru";
-    wait_for("the level has eviction", || query::<()>(&mut nodes.redis(follower), policy).ok());
+    query::<()>(&mut nodes.redis(follower), policy).unwrap();
 
     let peak = peak_under_large_values(&nodes, follower, "a", 8_000_000);
     assert!((8_000_000..28_000_000).contains(&peak), "{peak}");
@@ -136,7 +136,7 @@ fn writers_wait_for_eviction_at_a_node_without_a_replica() {
     let _machine = machine::reserve();
     let mut nodes = Nodes::start();
     let policy = "CONFIG SET maxmemory 16m maxmemory-policy allkeys-lru";
-    wait_for("the level has eviction", || query::<()>(&mut nodes.redis(1), policy).ok());
+    query::<()>(&mut nodes.redis(1), policy).unwrap();
     run_at(&nodes, 1, "group replicas 3");
     run_at(&nodes, 1, "group add");
     let new = nodes.start_joining();

@@ -10,6 +10,7 @@
 //!
 //! Only the program `oarlock` uses this crate, and any release may change its names.
 
+#![doc(hidden)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
@@ -30,13 +31,11 @@ mod zookeeper;
 
 use anyhow::{Context as _, ensure};
 
-#[doc(hidden)]
 pub use self::options::Args;
 use self::workload::Workload;
 use oarlock_cli::{open_files, output};
 
 /// Runs the subcommand.
-#[doc(hidden)]
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let config = options::config(args)?;
     let workload = Workload::new(args)?;

@@ -8,12 +8,10 @@
 //!
 //! Only the program `oarlock` uses this crate, and any release may change its names.
 
+#![doc(hidden)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-#[doc(hidden)]
 pub mod backup;
-#[doc(hidden)]
 pub mod export;
-#[doc(hidden)]
 pub mod import;

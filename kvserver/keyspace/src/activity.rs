@@ -32,7 +32,6 @@ pub struct Activity {
     /// The changes for client-side caching, which are enabled separately.
     pub changes: Changes,
     /// The script calls for `MONITOR`, which are also enabled separately.
-    #[doc(hidden)]
     pub script_calls: ScriptCalls,
     positions: Vec<u64>,
     /// The subset of `positions` on which clients may be blocked.

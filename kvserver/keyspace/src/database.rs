@@ -85,7 +85,6 @@ impl<'a> Database<'a> {
     }
 
     /// Makes a batch postpone every command that needs more than a few microseconds or a few KiB.
-    #[doc(hidden)]
     #[must_use]
     pub fn briefly(self) -> Self {
         Self { is_brief: true, ..self }

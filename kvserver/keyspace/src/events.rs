@@ -29,7 +29,6 @@ pub struct Message {
 
 impl Message {
     /// A message for `SUBSCRIBE` and `PSUBSCRIBE` that a node makes itself.
-    #[doc(hidden)]
     pub fn new(channel: Bytes, payload: Bytes) -> Self {
         Self { channel, payload, is_sharded: false }
     }

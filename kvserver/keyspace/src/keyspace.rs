@@ -78,10 +78,8 @@ pub struct Keyspace {
     /// Which keys were written recently.
     pub activity: Activity,
     /// Tells other threads which slow command is being executed.
-    #[doc(hidden)]
     pub long_commands: Arc<LongCommands>,
     /// What the requests have cost.
-    #[doc(hidden)]
     pub charges: Charges,
     pub(crate) usage: Usage,
     level: Level,
@@ -123,7 +121,6 @@ impl Keyspace {
 
     /// An empty keyspace whose totals (record counts and sizes) are those of `records`. A snapshot section begins with
     /// such totals, so this is used to write the beginning of a section that holds `records`.
-    #[doc(hidden)]
     pub fn with_totals_of<'a>(records: impl Iterator<Item = Record<'a>>) -> Self {
         Self { tree: LsmTree::new(Vec::new(), Totals::of(records)), ..Self::default() }
     }
@@ -144,7 +141,6 @@ impl Keyspace {
     }
 
     /// The value of `key`, unless it has expired.
-    #[doc(hidden)]
     pub fn get(&self, key: &Key) -> Option<Value<&[u8]>> {
         self.tree.get(key).filter(|value| self.is_alive(value))
     }
@@ -359,7 +355,6 @@ impl Keyspace {
     }
 
     /// The messages that were published since the last call, in their order.
-    #[doc(hidden)]
     pub fn take_messages(&mut self) -> Vec<Message> {
         std::mem::take(&mut self.messages)
     }
@@ -386,7 +381,6 @@ impl Keyspace {
     /// holds the cluster-wide settings.
     ///
     /// `slots_by_group` is empty if no slots are migrating.
-    #[doc(hidden)]
     pub fn set_slots_in_motion(&mut self, slots_by_group: BTreeMap<u64, u16>) {
         if self.level.rules().keeps_shares_in_motion {
             self.settings.change_motion(slots_by_group);
@@ -394,7 +388,6 @@ impl Keyspace {
     }
 
     /// Sets the [memory of the smallest member](Settings::member_memory). The level must have that setting.
-    #[doc(hidden)]
     pub fn set_member_memory(&mut self, bytes: u64) {
         if bytes != self.settings.member_memory() {
             self.settings.change(&[(MEMBER_MEMORY, bytes)]);
@@ -441,14 +434,12 @@ impl Keyspace {
     ///
     /// Expiry is paused so that a lock does not expire merely because the command that renews it has to wait behind a
     /// slow command.
-    #[doc(hidden)]
     pub fn set_expiry_paused(&mut self, is_paused: bool) {
         if is_paused != self.is_expiry_paused() {
             self.set_number_in(EXPIRY_PAUSE, is_paused.then(|| self.clock.millis()));
         }
     }
 
-    #[doc(hidden)]
     pub fn is_expiry_paused(&self) -> bool {
         self.number_in(EXPIRY_PAUSE).is_some()
     }
@@ -530,7 +521,6 @@ impl Keyspace {
 
     /// How many expired keys have been removed since the last call. Keys in slots that this group is still receiving,
     /// or has already handed over to another group (`is_foreign`), are not counted.
-    #[doc(hidden)]
     pub fn take_expired_count(&mut self) -> u64 {
         std::mem::take(&mut self.expired_count)
     }

@@ -35,7 +35,6 @@ use crate::watches::Watches;
 
 impl Keyspace {
     /// Appends the keyspace's fields of a section header to `out`.
-    #[doc(hidden)]
     pub fn write_head(&self, out: &mut Vec<u8>) {
         let Clock { term, micros, leader_offset, unix_offset } = self.clock;
         put_varint(out, term);
@@ -62,7 +61,6 @@ impl Keyspace {
     /// last section, positioned at the keyspace's fields.
     ///
     /// It reads no record. An error says what is wrong with the head.
-    #[doc(hidden)]
     pub fn open(
         level: Level,
         sections: Vec<Vec<Section>>,
@@ -93,14 +91,12 @@ impl Keyspace {
     }
 
     /// Every record in order, for a snapshot of one section.
-    #[doc(hidden)]
     pub fn records(&self) -> impl Iterator<Item = Record<'_>> + Clone {
         let spaces: Vec<u8> = self.tree.totals().used_spaces().collect();
         spaces.into_iter().flat_map(|space| self.tree.iter_from(space_begin(space)))
     }
 
     /// Reads every record, and fails if the totals in the head are not those of the records.
-    #[doc(hidden)]
     pub fn check_totals(&self) -> Result<(), String> {
         if Totals::of(self.tree.all()) != self.tree.totals() {
             return Err("the totals are not those of the records".to_owned());

@@ -20,7 +20,6 @@ use parking_lot::Mutex;
 ///
 /// The threshold is longer than the delay that an ordinary election causes. This is also the
 /// shortest gap that counts as a process pause.
-#[doc(hidden)]
 pub const LATE_AFTER: Duration = Duration::from_secs(2);
 
 /// The front end is assumed to start reading all input that arrived during a process pause within

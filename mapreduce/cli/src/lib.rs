@@ -8,6 +8,7 @@
 //!
 //! Only the program `oarlock` uses this crate, and any release may change its names.
 
+#![doc(hidden)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
@@ -27,7 +28,6 @@ use oarlock_cli::progress::Stream;
 
 /// Count words and fields of files, or run commands over them, on all processors and on other machines.
 #[derive(clap::Args)]
-#[doc(hidden)]
 pub struct Args {
     #[command(subcommand)]
     subcommand: MrCommand,
@@ -41,7 +41,6 @@ enum MrCommand {
     Worker(worker::Args),
 }
 
-#[doc(hidden)]
 pub fn run(args: Args) -> anyhow::Result<()> {
     if !matches!(args.subcommand, MrCommand::Count(_)) {
         oarlock_mapreduce::job::make_room()?;

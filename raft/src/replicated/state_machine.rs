@@ -144,7 +144,7 @@ pub trait StateMachine: Send + 'static {
     /// restored. The call may be repeated with the same id.
     ///
     /// The id is the same on all peers of a cluster. Every bootstrap, restore and recovery chooses a
-    /// new random one. Clusters that Oarlock 0.1 created have the id 0, which may be announced only
+    /// new random one. Clusters that began without storage ids have the id 0, which may be announced only
     /// after their older commands. There is no id, and no call, if the peers do not use storage ids: with
     /// a `Persister` that keeps the default `directory`, or if `Options::no_op_on_election` is false.
     ///

@@ -29,7 +29,6 @@ pub struct BackupConfig {
 }
 
 /// What backups need to know of a node's configuration.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct NodeConfig<'a> {
     /// The data directory.

@@ -30,56 +30,40 @@
 //!
 //! Applications use this crate through `oarlock-server`. Its items, except for [`BackupConfig`], may change in any release.
 
+#![doc(hidden)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-#[doc(hidden)]
 pub mod archive;
-#[doc(hidden)]
 pub mod bucket;
 mod config;
-#[doc(hidden)]
 pub mod copy;
 mod coverage;
 mod cut;
-#[doc(hidden)]
 pub mod disk_error;
 mod error;
-#[doc(hidden)]
 pub mod export;
-#[doc(hidden)]
 pub mod incomplete;
-#[doc(hidden)]
 mod message;
 mod names;
 mod ownership;
-#[doc(hidden)]
 pub mod readers;
-#[doc(hidden)]
 pub mod restore;
-#[doc(hidden)]
 pub mod schedule;
-#[doc(hidden)]
 mod serving;
-#[doc(hidden)]
 pub mod source;
 mod target;
 
 use std::path::Path;
 
 pub use config::{BackupConfig, NodeConfig};
-#[doc(hidden)]
 pub use cut::NoCut;
-#[doc(hidden)]
 pub use error::Error;
-#[doc(hidden)]
 pub use message::{
     BEGIN, BEGIN_GROUP, BEGIN_PART, Begin, BeginGroup, BeginPart, COMMITS, PIECE, RELAY,
     RelayRequest,
 };
-#[doc(hidden)]
 pub use serving::{Backups, Wanted, relay, step_commits};
-#[doc(hidden)]
 pub use target::NO_NODE;
 
 /// The command that restores the backup in `dir`.

@@ -23,6 +23,7 @@ pub use self::membership::{FixedMembers, ListedMembers, MemberSource, Membership
 pub use self::tls::TlsConfig;
 use crate::error::Error;
 use crate::unix_socket::UnixSocketConfig;
+#[doc(inline)]
 pub use oarlock_backup::BackupConfig;
 use oarlock_backup::NodeConfig;
 

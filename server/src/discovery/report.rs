@@ -111,10 +111,8 @@ pub(super) struct Report {
     pub(super) decisions: Option<LeaderDecisions>,
     /// Whether the node asks not to be added to the cluster, because it has not found its own address in the member
     /// list.
-    #[serde(default)]
     pub(super) stays_out: bool,
     /// Whether the node is still starting, and has not yet determined whether it may serve.
-    #[serde(default)]
     pub(super) is_starting: bool,
 }
 

@@ -23,21 +23,17 @@ pub struct Health {
     pub findings: Vec<Finding>,
     /// Descriptions of the replica changes that are in progress, and of what they are waiting for. They come from the
     /// controller, which places the groups' replicas on nodes. They are not faults.
-    #[serde(default)]
     pub under_way: Vec<String>,
     /// Conditions that the operator should know about, but may have chosen deliberately. They do not affect the exit
     /// code of `oarlock health`, because rolling upgrades wait for that command to succeed.
-    #[serde(default)]
     pub advice: BTreeSet<String>,
     pub verdict: Verdict,
     pub readiness: Readiness,
     pub nodes: Vec<Node>,
     pub groups: Vec<Group>,
     /// The gateways that are connected to the assessing node. Filled in only for tools and the console.
-    #[serde(default)]
     pub gateways: Vec<Gateway>,
     /// `None` if the assessing node makes no backups.
-    #[serde(default)]
     pub backups: Option<Restorable>,
 }
 
@@ -69,10 +65,8 @@ pub struct Node {
     pub client_addr: Option<String>,
     pub version: Option<String>,
     pub resources: Option<Resources>,
-    #[serde(default)]
     pub zone: Option<String>,
     /// Whether the node is being drained of its replicas, after which it leaves the cluster.
-    #[serde(default)]
     pub is_leaving: bool,
 }
 
@@ -98,7 +92,6 @@ pub struct Member {
     pub lag_entries: Option<u64>,
     /// Whether this replica is due to be removed from its node. It still counts towards the group's majority until the
     /// group has removed it.
-    #[serde(default)]
     pub is_leaving: bool,
 }
 

@@ -94,20 +94,14 @@ pub(crate) struct MemberReport {
     pub(crate) status: NodeStatus,
     /// How long the current write to the log has been running.
     pub(crate) writing_for: Duration,
-    /// `None` if the node's version does not report this.
-    #[serde(default)]
     pub(crate) tenure: Option<SlotOwnership>,
-    #[serde(default)]
     pub(crate) integrity: Integrity,
     /// The name of the long command that the member is executing, and for how long it has done so.
-    #[serde(default)]
     pub(crate) long_command: Option<(String, Duration)>,
     /// The largest data size that the group's disks have space for, in bytes. It is set only if the data exceeds that
     /// size.
-    #[serde(default)]
     pub(crate) exceeded_disk_limit: Option<u64>,
     /// An explanation, if the node has too little memory for a limit that the operator has configured.
-    #[serde(default)]
     pub(crate) lack_of_memory: Option<String>,
 }
 

@@ -21,7 +21,6 @@ pub(super) struct Sections {
     pub(super) tls: TlsAddress,
     /// `None` if the node makes no backups.
     pub(super) backups: Option<ScheduleState>,
-    #[serde(default)]
     pub(super) archive: ArchiveReport,
 }
 

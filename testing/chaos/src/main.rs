@@ -24,7 +24,7 @@ Examples:
   oarlock-chaos --seed 7 --minutes 0         repeat the round with seed 7
   oarlock-chaos --faults kill,one-way        these faults only
   oarlock-chaos --groups --replicas 3        three replicas of each group
-  oarlock-chaos upgrade ./oarlock-0.1.0      a rolling upgrade from that program
+  oarlock-chaos upgrade ./oarlock-0.5.0      a rolling upgrade from that program
   oarlock-chaos lifecycle --runs 20          automatic bootstrap and membership changes
   oarlock-chaos overload fill                more data than the nodes' memory holds")]
 struct Args {

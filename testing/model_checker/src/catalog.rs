@@ -269,7 +269,7 @@ fn peer_id(node: Node) -> PeerId {
     PeerId(node.into())
 }
 
-/// The id of a peer's first or second disk. It is odd, because even ids date from Oarlock 0.1.
+/// The id of a peer's first or second disk. It is odd, because even ids stand for directories that began without one.
 fn storage_id(node: Node, generation: u64) -> StorageId {
     StorageId(u64::from(node) << 8 | generation << 4 | 1)
 }

@@ -17,7 +17,7 @@ fn a_certificate_names_the_user_of_the_console() {
     let [watcher, stranger] = ["watcher", "stranger"].map(|name| ca.files(Some(&ca.sign(name))));
     let mut redis = connect(&node.addr, stranger.clone()).unwrap();
     let add = ["ACL", "SETUSER", "watcher", "on", ">unused", "~*", "&*", "+@all"];
-    wait_for("level 2", || (ask(&mut redis, &add) == redis::Value::Okay).then_some(()));
+    assert_eq!(ask(&mut redis, &add), redis::Value::Okay);
     assert_eq!(ask(&mut redis, &["ACL", "SETUSER", "default", "off"]), redis::Value::Okay);
 
     for (files, status) in [(watcher, "HTTP/1.1 200"), (stranger, "HTTP/1.1 401")] {

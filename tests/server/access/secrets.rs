@@ -18,7 +18,7 @@ fn a_refused_password_reaches_no_file_and_only_the_owner_may_read_the_files() {
     let node = Node::start(dir.path(), "");
     let mut redis = redis_at(&node.addr);
     let mut set = |words: &[&str]| redis::cmd("CONFIG").arg("SET").arg(words).exec(&mut redis);
-    wait_for("level 2", || set(&["maxmemory", "123456789"]).ok());
+    set(&["maxmemory", "123456789"]).unwrap();
     for words in [
         &["requirepass", "hush-hush"][..],
         &["maxmemory", "0", "requirepas", "a", "hush-hush", "b"],

@@ -102,7 +102,7 @@ fn a_certificate_names_the_user_of_a_redis_client_and_of_a_tool() {
 
     let mut first = client(&unknown_user);
     let make_admin = "ACL SETUSER admin on >unused ~* &* +@all";
-    wait_for("level 2", || (says(&mut first, make_admin) == "Ok(ok)").then_some(()));
+    assert_eq!(says(&mut first, make_admin), "Ok(ok)");
     assert!(says(&mut first, "ACL WHOAMI").contains("default"));
     for line in ["ACL SETUSER shop on ~shop:* +@all -@dangerous", "ACL SETUSER default off"] {
         assert_eq!(says(&mut client(&admin), line), "Ok(ok)");
@@ -124,7 +124,7 @@ fn a_job_is_confirmed_by_the_encrypted_bytes_that_have_arrived() {
     let mut client = connect(&node.addr, ca.files(None)).unwrap();
     let job = "j".repeat(24 << 10);
     let all_pops = ["CONFIG", "SET", "redeliver-pops", "all"];
-    wait_for("level 2", || (ask(&mut client, &all_pops) == Value::Okay).then_some(()));
+    assert_eq!(ask(&mut client, &all_pops), Value::Okay);
     ask(&mut client, &["RPUSH", "q", &job]);
 
     let mut wait_for_pending = |count: usize| {

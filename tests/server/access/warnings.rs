@@ -28,7 +28,7 @@ fn a_node_that_other_machines_reach_warns_while_it_needs_no_password_or_no_secre
         let rules: Vec<_> = rules.split(' ').collect();
         redis::cmd("ACL").arg("SETUSER").arg(rules).exec(&mut redis).ok()
     };
-    wait_for("level 2", || set_user("admin on >a ~* &* +@all"));
+    set_user("admin on >a ~* &* +@all").unwrap();
     set_user("default off").unwrap();
     drop(node);
 

@@ -21,7 +21,7 @@ fn a_check_names_the_libraries_that_the_import_leaves_out() {
             redis::cmd("FUNCTION").arg("LOAD").arg(code).exec(redis).unwrap();
         }
     };
-    wait_for("the level has functions", || redis::cmd("FUNCTION").arg("LIST").exec(redis).ok());
+    redis::cmd("FUNCTION").arg("LIST").exec(redis).unwrap();
     load(redis, &[("changed", 0), ("large", 800_000), ("new", 0), ("same", 800_000)]);
     let file = nodes.path().join("keys.rdb");
     run_ok(&["export", file.to_str().unwrap(), "--addr", &nodes.client_addr(1)]);

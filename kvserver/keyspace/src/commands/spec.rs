@@ -224,7 +224,6 @@ impl<H> Spec<H> {
     /// Normally these are the commands with the flag `denyoom`. At levels where `Rules::can_drain_when_full` is set,
     /// `LMOVE` and its variants are exempt, because a queue worker must still be able to move a job to its list of
     /// active jobs.
-    #[doc(hidden)]
     pub fn needs_room_at(&self, level: Level, arguments: &[impl AsRef<[u8]>]) -> bool {
         /// A move may create its destination key, whose name takes space. A move is therefore exempt only if that name
         /// has at most this many bytes.

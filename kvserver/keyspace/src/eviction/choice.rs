@@ -51,21 +51,18 @@ impl Choice {
 impl Keyspace {
     /// Whether the data exceeds `maxmemory`, and the policy has keys to evict. The tree must be keeping its size totals
     /// up to date (`LsmTree::set_counting`).
-    #[doc(hidden)]
     pub fn needs_eviction(&self) -> bool {
         self.share_of_maxmemory().is_some_and(|limit| self.data_bytes() > limit)
             && self.evictable_count() > 0
     }
 
     /// The size of the data and its limit, if the data [needs eviction](Self::needs_eviction).
-    #[doc(hidden)]
     pub fn size_above_limit(&self) -> Option<(u64, u64)> {
         let limit = self.share_of_maxmemory().filter(|_| self.needs_eviction())?;
         Some((self.data_bytes(), limit))
     }
 
     /// Adapts the key usage table to the eviction policy and the number of keys.
-    #[doc(hidden)]
     pub fn fit_usage(&mut self) {
         let order = self.settings.eviction_policy().map(|policy| policy.order);
         let key_count = order.map_or(0, |_| self.tree.counted().sum(0..DATABASES).records);
@@ -75,7 +72,6 @@ impl Keyspace {
 
     /// Applies an eviction entry: deletes keys of `choice` until the data is slightly below its limit (`target_of`).
     /// Skips keys that the policy no longer allows to be evicted. Returns the number of deleted keys.
-    #[doc(hidden)]
     pub fn evict(&mut self, choice: &Choice) -> u64 {
         let Some((policy, limit)) = self.settings.eviction_policy().zip(self.share_of_maxmemory())
         else {

@@ -139,20 +139,17 @@ impl Fullness {
 impl Keyspace {
     /// The total size of all records above which the store is full. `None` if the disks are large enough to need no
     /// limit.
-    #[doc(hidden)]
     pub fn disk_limit(&self) -> Option<u64> {
         self.number_in(DISK_LIMIT)
     }
 
     /// Sets the [`disk_limit`](Self::disk_limit).
-    #[doc(hidden)]
     pub fn set_disk_limit(&mut self, bytes: Option<u64>) {
         self.set_number_in(DISK_LIMIT, bytes);
     }
 
     /// The size of all records, which is compared with the disk limit. It is exact only while the tree keeps its totals
     /// up to date (`LsmTree::set_counting`).
-    #[doc(hidden)]
     pub fn state_bytes(&self) -> u64 {
         self.tree.counted().record_bytes() - self.tree.counted()[PIECES].bytes
     }

@@ -28,7 +28,6 @@ impl Keyspace {
     }
 
     /// Whether any key or field may have an absolute deadline.
-    #[doc(hidden)]
     pub fn has_absolute_deadlines(&self) -> bool {
         self.tree.counted()[ABSOLUTE_DEADLINES].records > 0
     }

@@ -75,7 +75,6 @@ fn unless_absolute(original: u64, converted: u64) -> u64 {
 impl Keyspace {
     /// The records of `slots`, in an order that is the same on every replica: first the clients' keys, and then the
     /// internal records. If `after` is given, only the records after that key are returned.
-    #[doc(hidden)]
     pub fn moving_records(
         &self,
         slots: Range<u16>,
@@ -93,7 +92,6 @@ impl Keyspace {
 
     /// Verifies the checksums of the [`moving_records`](Self::moving_records) from `after` to `through`. If a bound is
     /// `None`, the range extends to the first or the last record of `slots`.
-    #[doc(hidden)]
     pub fn verify_moving_records(
         &self,
         slots: &Range<u16>,
@@ -109,13 +107,11 @@ impl Keyspace {
     }
 
     /// Verifies the checksums of the spilled values that have been read.
-    #[doc(hidden)]
     pub fn verify_spilled(&self) -> Result<(), StorageError> {
         self.tree.spill().map_or(Ok(()), |spill| spill.verify_spilled())
     }
 
     /// The value of one of the [`moving_records`](Self::moving_records).
-    #[doc(hidden)]
     pub fn moving_value(&self, key: &Key) -> Option<MovingValue<&[u8]>> {
         self.as_moving(key.borrowed(), self.tree.get(key)?)
     }
@@ -124,7 +120,6 @@ impl Keyspace {
     ///
     /// If the value is a hash with expiring fields, their expiry times are made relative to the current time and
     /// rounded up, as a key's expiry is. The two groups have different clocks.
-    #[doc(hidden)]
     pub fn first_moving_piece(&self, kind: Kind, piece: &[u8]) -> Bytes {
         let shifted = FieldTimes::shift(kind, piece, 1 - self.clock.millis().cast_signed());
         shifted.map_or_else(|| piece.into(), Bytes::from)
@@ -164,7 +159,6 @@ impl Keyspace {
     /// Writes one migrated record, for the entry at `index`. This frees no chunks and publishes no notifications.
     ///
     /// `maxmemory` never refuses the record, because the other group deletes its copy.
-    #[doc(hidden)]
     pub fn install(&mut self, index: u64, record: MovingRecord) {
         let MovingRecord { key, value, is_continued } = record;
         if !MOVING_SPACES.contains(&key.space())
@@ -200,19 +194,16 @@ impl Keyspace {
     }
 
     /// The highest number that a collection or a lease has had.
-    #[doc(hidden)]
     pub fn last_collection_number(&self) -> u64 {
         self.last_collection_number
     }
 
     /// Skips the numbers up to `last`, which another group has given to collections and leases.
-    #[doc(hidden)]
     pub fn skip_collection_numbers(&mut self, last: u64) {
         self.last_collection_number = self.last_collection_number.max(last);
     }
 
     /// The first database other than 0 that holds keys, or to which a lease may return.
-    #[doc(hidden)]
     pub fn other_database(&self) -> Option<u8> {
         let totals = self.tree.totals();
         (1..DATABASES).find(|db| totals[*db].records > 0 || !self.leases_of(*db).is_empty())
@@ -220,7 +211,6 @@ impl Keyspace {
 
     /// Makes the transactions that `WATCH` keys of `slots` fail. Keys that are watched from now on get numbers (see
     /// `watches`) of at least `first`.
-    #[doc(hidden)]
     pub fn reset_watches(&mut self, slots: Range<u16>, first: u64) {
         self.activity.changes.note(Change::SlotsMoved);
         self.watches.reset(slot_begin(0, slots.start)..slot_begin(0, slots.end), first);
@@ -228,7 +218,6 @@ impl Keyspace {
 
     /// The records that were written or swept since the last call. Empty if there is only one
     /// group.
-    #[doc(hidden)]
     pub fn take_written_keys(&mut self) -> Vec<Key> {
         std::mem::take(&mut self.written_keys)
     }
@@ -243,13 +232,11 @@ impl Keyspace {
 /// Foreign slots.
 impl Keyspace {
     /// The slots that this keyspace holds, if there are several groups.
-    #[doc(hidden)]
     pub fn sharding(&self) -> &Sharding {
         &self.sharding
     }
 
     /// Tells the keyspace which slots it holds.
-    #[doc(hidden)]
     pub fn set_sharding(&mut self, sharding: Sharding) {
         // Leases that have arrived may be overdue.
         if sharding.foreign_slots != self.sharding.foreign_slots {
@@ -259,13 +246,11 @@ impl Keyspace {
     }
 
     /// Tells the keyspace the number of its group.
-    #[doc(hidden)]
     pub fn set_group(&mut self, group: u64) {
         self.group = group;
     }
 
     /// Tells the keyspace which slots the group has released, and has not begun to delete.
-    #[doc(hidden)]
     pub fn set_released_slots(&mut self, slots: Vec<Range<u16>>) {
         self.released_slots = slots;
     }

@@ -12,7 +12,6 @@ impl Keyspace {
     ///
     /// Returns false, and stores nothing, if a later piece does not directly follow the last stored piece of the same
     /// request.
-    #[doc(hidden)]
     pub fn add_piece(&mut self, upload: u64, nth: u32, bytes: &[u8], entry: LogEntry<'_>) -> bool {
         let key_of = |nth: u32| {
             Key::at(space_begin(PIECES) + u64::from(nth), (&upload.to_le_bytes()).into())
@@ -30,7 +29,6 @@ impl Keyspace {
     }
 
     /// Removes the pieces, and returns their request.
-    #[doc(hidden)]
     pub fn take_pieces(&mut self) -> Vec<u8> {
         let records = self.tree.iter_from(space_begin(PIECES));
         let pieces: Vec<&[u8]> = records.filter_map(|record| Some(record.value?.bytes)).collect();
@@ -39,13 +37,11 @@ impl Keyspace {
         request
     }
 
-    #[doc(hidden)]
     pub fn has_pieces(&self) -> bool {
         self.tree.counted()[PIECES].records > 0
     }
 
     /// Removes the pieces, if there are any.
-    #[doc(hidden)]
     pub fn drop_pieces(&mut self) {
         if self.has_pieces() {
             self.tree.clear(PIECES);

@@ -32,7 +32,6 @@ impl Keyspace {
     ///
     /// The reply to a pop may be held up behind a slow command. No node can confirm the pop's lease during that time,
     /// so the lease must not expire because of the wait.
-    #[doc(hidden)]
     pub fn extend_leases(&mut self) {
         self.set_number_in(LEASE_GRACE, Some(self.clock.millis() + CONFIRM_WITHIN_MILLIS));
     }

@@ -137,5 +137,3 @@ pub enum LeaseUpdate {
     #[doc(hidden)]
     Reset,
 }
-
-impl LeaseUpdate {}

@@ -72,7 +72,6 @@ const TIGHT_FILES: u64 = 8;
 const TIGHT_SPEED: u64 = 4;
 
 /// The free disk space, and the size limit for a file that follows from it.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct DiskRoom {
     free_bytes: u64,

@@ -424,7 +424,6 @@ impl LsmTree {
 
     /// Reports the available disk space. The next [`freeze`](Self::freeze) plans its files and compactions to fit into
     /// it.
-    #[doc(hidden)]
     pub fn set_disk_room(&mut self, room: DiskRoom) {
         self.disk_room = Some(room);
     }
@@ -492,7 +491,6 @@ impl LsmTree {
 /// Views.
 impl LsmTree {
     /// A point-in-time view of all records, which another thread can read while the tree continues to change.
-    #[doc(hidden)]
     pub fn view(&mut self) -> TreeView {
         self.view_copying(COPIED_BYTES_MAX)
     }

@@ -36,7 +36,6 @@ mod older;
 pub mod section;
 mod section_compaction;
 pub mod totals;
-#[doc(hidden)]
 pub mod view;
 
 pub use older::OlderTables;

@@ -32,7 +32,6 @@ impl User {
 
 impl Caller {
     /// A caller that is not logged in as any user. Every store that has users refuses it.
-    #[doc(hidden)]
     pub fn without_login() -> Self {
         Self {
             name: "".into(),
@@ -50,7 +49,6 @@ impl Keyspace {
     ///
     /// `batch` says which operations are transactions. Any operations after those that it lists count as one
     /// transaction, and so do all operations if there is no batch.
-    #[doc(hidden)]
     pub fn check_callers<'a>(
         &self,
         callers: &Callers,

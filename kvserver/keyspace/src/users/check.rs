@@ -124,7 +124,6 @@ impl User {
     }
 
     /// Whether the user may read `key` with some command.
-    #[doc(hidden)]
     pub fn may_read(&self, key: &[u8]) -> bool {
         let mut rules = self.selectors().iter().flat_map(|selector| &selector.keys);
         rules.any(|(access, glob)| access.reads && glob.matches(key, &mut 0))
@@ -137,7 +136,6 @@ impl User {
     }
 
     /// Whether one selector allows both `command` and the channel or the pattern `name`.
-    #[doc(hidden)]
     pub fn may_use_channel<H>(&self, command: &Spec<H>, name: &[u8], is_pattern: bool) -> bool {
         self.selectors().iter().any(|selector| {
             selector.check(Level::HIGHEST, command, &[], &mut 0).is_ok()

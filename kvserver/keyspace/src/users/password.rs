@@ -17,7 +17,6 @@ impl PasswordHash {
     }
 
     /// Parses 64 hexadecimal digits in lower case.
-    #[doc(hidden)]
     pub fn parse(digits: &str) -> Option<Self> {
         let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
         if digits.len() != 2 * HASH_BYTES || !digits.bytes().all(is_digit) {

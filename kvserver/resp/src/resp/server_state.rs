@@ -542,7 +542,7 @@ impl FrontEnd {
 
 /// Monitoring.
 impl FrontEnd {
-    /// Like [`show_health_of`](Self::show_health_of). `is_cut_off` tells whether a group has a leader that this node
+    /// Makes `INFO` show the health `summary`. `is_cut_off` tells whether a group has a leader that this node
     /// has not reached for longer than an election takes. It runs at every heartbeat, so it must be cheap.
     #[doc(hidden)]
     pub fn follow_health(

@@ -26,11 +26,7 @@
 mod base;
 mod clock_steps;
 mod clock_warnings;
-#[cfg(test)]
-mod digests;
 mod first_node;
-#[cfg(test)]
-mod level_three;
 mod replay;
 mod route;
 mod scan;
@@ -38,6 +34,8 @@ mod sources;
 mod standby;
 mod status;
 pub mod survey;
+#[cfg(test)]
+mod tests;
 mod until;
 
 pub use first_node::FirstNode;

@@ -27,7 +27,7 @@ const CHANGES_PER_RESIZE: u32 = 6;
 /// Sets the number of replicas per group in a new cluster, and distributes its slots over two
 /// groups.
 pub(crate) fn place(operator: Operator<'_>, replicas: u8) -> Result<(), String> {
-    // A new cluster refuses this until it has reached feature level 2.
+    // A new cluster refuses this until all of its groups have a leader.
     eventually(|| operator.group(&format!("replicas {replicas}")))?;
     operator.group("add")
 }

@@ -88,8 +88,7 @@ impl Queues {
         Ok(queues)
     }
 
-    /// Creates the stream's consumer group. A new cluster refuses the command until it has reached
-    /// feature level 2.
+    /// Creates the stream's consumer group.
     fn create_group(&mut self, limit: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + limit;
         let mut connection = Connection::new(&self.nodes, self.rng.fork());

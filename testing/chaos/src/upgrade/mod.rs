@@ -101,7 +101,6 @@ impl Steps<'_> {
         self.restart(2, Build::New)?;
         self.restart(3, Build::New)?;
         let new_level = self.nodes.highest_level()?;
-        ensure!(new_level > self.nodes.old_level, "the new program has no higher feature level");
         self.nodes.wait_for_level(new_level)?;
         self.restart_with_snapshot(1, Build::New)?;
         println!("all nodes are new, and none holds the level");

@@ -70,12 +70,11 @@ impl Nodes {
         self.wait_until_all_serve()
     }
 
-    /// The highest feature level of the program that node 1 runs. Releases that support only level
-    /// 1 do not report it.
+    /// The highest feature level of the program that node 1 runs.
     pub(super) fn highest_level(&self) -> anyhow::Result<u64> {
         let mut redis = connect(self.cluster.client_addr(1))?;
         let info: redis::InfoDict = redis::cmd("INFO").query(&mut redis)?;
-        Ok(info.get("raft_highest_level").unwrap_or(1))
+        info.get("raft_highest_level").context("INFO has no raft_highest_level")
     }
 
     fn spawn(&mut self, id: usize, build: Build) -> anyhow::Result<()> {

@@ -159,7 +159,6 @@ fn outcomes(level: Level) -> Vec<Events> {
 }
 
 #[test]
-#[ignore = "exhaustive"]
 fn key_expires_and_job_returns_at_exactly_one_group_whenever_their_time_comes() {
     for (nth, events) in outcomes(Level::THREE).into_iter().enumerate() {
         assert_eq!(events, EACH_ONCE, "way {nth}");

@@ -24,13 +24,11 @@ const STEPS_PER_OP: usize = 400;
 
 impl Keyspace {
     /// Removes some expired fields for the entry at `index`, and returns how many.
-    #[doc(hidden)]
     pub fn sweep_fields(&mut self, index: u64) -> usize {
         self.sweep_listings(index, 0)
     }
 
     /// Like [`sweep_fields`](Self::sweep_fields), for an entry with `op_count` operations.
-    #[doc(hidden)]
     pub fn sweep_listings(&mut self, index: u64, op_count: usize) -> usize {
         self.drop_flushed_listings();
         if self.due_listing().is_none() {

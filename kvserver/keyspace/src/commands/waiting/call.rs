@@ -115,7 +115,6 @@ impl WaitingCall {
     /// Whether the elements that this call pops are leased, so that they return to their key if the reply is lost. That
     /// depends on the setting `redeliver-pops`. It is never true for stream reads, or for commands that move an element
     /// to another key.
-    #[doc(hidden)]
     pub fn is_redelivered(&self, settings: &Settings) -> bool {
         let moves = self.command.keys_in(&self.arguments).count() > self.wait.keys.len();
         matches!(self.source, Source::Elements { .. }) && !moves && settings.redelivers(true)
@@ -160,7 +159,6 @@ impl WaitingCall {
     ///
     /// A final attempt is needed because data may be available although the call was never woken. The client's node may
     /// lag behind the leader, or the data may have been offered to an older blocked call that could not take it.
-    #[doc(hidden)]
     pub fn attempt_at_time_out(&mut self, finding: Finding) -> Attempt {
         self.is_last_probe = finding != Finding::Ready;
         if self.is_last_probe { Attempt::Probe } else { Attempt::Take }
@@ -168,28 +166,24 @@ impl WaitingCall {
 
     /// The error to reply with at the timeout, instead of null. There is one only if the last attempt found elements,
     /// but the store had no capacity to lease them (to keep them for redelivery).
-    #[doc(hidden)]
     pub fn error_at_time_out(&self) -> Option<OpError> {
         self.lacks_room.then_some(OpError::TooManyLeases)
     }
 
     /// Allows a new `XREADGROUP` call to send one write that only resets its consumer's idle time. The call sends that
     /// write if its first check finds no entries, and the consumer has been idle for a long time.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_refresh(self) -> Self {
         Self { refresh: Refresh::Allowed, ..self }
     }
 
     /// Whether the current attempt only resets the consumer's idle time, in which case its result is ignored.
-    #[doc(hidden)]
     pub fn is_refreshing(&self) -> bool {
         self.refresh == Refresh::UnderWay
     }
 
     /// The time from the last result until the call must probe again, even if no write has woken it. Only
     /// `XREADGROUP … CLAIM` has such a time, because pending entries become idle without a write.
-    #[doc(hidden)]
     pub fn take_probe_delay(&mut self) -> Option<Duration> {
         self.probe_delay.take()
     }

@@ -186,14 +186,12 @@ impl AwaitedKey {
     }
 
     /// The stream entry id after which this particular call reads, if the call gave one.
-    #[doc(hidden)]
     pub fn after_id(&self) -> Option<u128> {
         self.after_id
     }
 
     /// The stream's last id, which is at least the id of its newest entry. Returns `None` if the calls do not wait for
     /// a stream, or if the stream does not exist.
-    #[doc(hidden)]
     pub fn last_id(&self, keyspace: &Keyspace) -> Option<u128> {
         let Source::Stream { last_id, .. } = self.source else { return None };
         last_id(&self.database_in(keyspace), &self.key)

@@ -64,7 +64,6 @@ impl Full {
 
 impl Keyspace {
     /// Whether this feature level's reserve lets the data exceed the disk limit by half.
-    #[doc(hidden)]
     pub fn has_wide_reserve(&self) -> bool {
         let rules = self.level().rules();
         rules.can_drain_when_full && !rules.checks_growth_afterwards

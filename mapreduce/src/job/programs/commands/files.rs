@@ -74,7 +74,7 @@ impl Attachments<'_> {
                 }
                 source = match &word.literal {
                     Some(literal) if literal.ends_with(&name) => {
-                        quote(&literal.replace(&name, &new_name)).map_err(io::Error::other)?
+                        quote(&literal.replace(&name, &new_name))
                     }
                     _ => source.replace(&name, &new_name),
                 };

@@ -74,10 +74,13 @@ impl Script {
     }
 }
 
-/// Quotes `text` as one word. Each `=` stays unquoted, so that an assignment such as `NAME=FILE` remains one.
-pub(super) fn quote(text: &str) -> Result<String, shlex::QuoteError> {
-    let parts: Result<Vec<_>, _> = text.split('=').map(shlex::try_quote).collect();
-    Ok(parts?.join("="))
+/// Quotes `text` as one word, unless the shell takes it as it is. The result is part of a stopped job's fingerprint, so
+/// it must not change. That rules out `shlex`, which may quote differently in each version.
+pub(super) fn quote(text: &str) -> String {
+    if text.chars().all(|c| c.is_alphanumeric() || "/._-=".contains(c)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 struct Token {

@@ -4,8 +4,8 @@
 use oarlock_kvserver::{Level, Request};
 use oarlock_raft::{Digest, StateMachine as _};
 
-use super::Until;
 use super::level_three::{Log, digest_of, restore, write_archive};
+use crate::restore::Until;
 
 /// The digests of the snapshot and of the state, for the same generated log at each level. A release adds a row.
 const RELEASED: [(Level, &str); 2] = [

@@ -22,10 +22,10 @@ use oarlock_storage::inspect::Scratch;
 use oarlock_storage::{Entry, EntryId};
 use oarlock_sync::random::{SplitMix64, mix};
 
-use super::{Moment, Observer, Restored, Sources, Until, replay};
 use crate::archive::names::{archive_of, paths_in};
 use crate::archive::queue::Queue;
 use crate::archive::writer::Writer;
+use crate::restore::{Moment, Observer, Restored, Sources, Until, replay};
 
 const SEED: u64 = 4;
 const CLUSTER: u64 = 7;
