@@ -3,7 +3,7 @@
 use redis::Commands as _;
 
 use crate::support::commands::{query, run_at};
-use crate::support::processes::{Nodes, Start, wait_for};
+use crate::support::processes::{Nodes, wait_for};
 
 #[virtual_time::test]
 fn a_new_group_gets_the_functions_and_the_times_of_fields() {

@@ -5,11 +5,8 @@ use oarlock::raft::EntryKind;
 use oarlock::storage::Identity;
 use oarlock::storage::inspect::Salvage;
 use oarlock::{Entry, EntryId, codec};
-use serde_json::json;
 
-use crate::support::commands::{execute, query};
-use crate::support::gateway::Gateway;
-use crate::support::processes::{Nodes, Start, run_err, run_ok, wait_for};
+use crate::support::processes::{Nodes, run_ok, wait_for};
 
 /// Sends a command that feature level 1 lacks.
 fn config_set(nodes: &Nodes, id: usize) -> redis::RedisResult<()> {

@@ -3,11 +3,10 @@
 //! These logs cover what is new in level 5: the stream commands and options of Redis 8.2 and 8.4, and the ranks of
 //! the claims to a full store's reserve.
 
-use oarlock_kvserver::{KvMachine, Level};
+use oarlock_kvserver::Level;
 
-use crate::groups::one_of_several;
+use crate::level_three::families;
 use crate::level_three::scene::Scene;
-use crate::level_three::{events, families, mixed};
 use crate::reserve::{
     CONSUMER, PRODUCER, REQUEUER, RESERVE_USER, fill, full_store, is_refusal, send,
 };

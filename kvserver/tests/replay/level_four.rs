@@ -5,11 +5,9 @@
 
 use std::time::Duration;
 
-use oarlock_kvserver::{KvMachine, Level};
+use oarlock_kvserver::Level;
 
-use crate::groups::one_of_several;
 use crate::level_three::scene::Scene;
-use crate::level_three::{events, families, mixed};
 use crate::reserve::{CONSUMER, PRODUCER, fill, full_store, is_refusal, send};
 
 fn replay_writes_to_full_store(are_disks_full: bool) -> u32 {

@@ -32,7 +32,7 @@ use oarlock_kvserver::{Answer, KvMachine, Level, NodeClock, Now, Op, Request};
 use oarlock_sync::random::SplitMix64;
 
 use generator::Generator;
-use groups::{one_of_several, routing_of};
+use groups::routing_of;
 use transcript::Transcript;
 
 /// For a longer result, the transcript records only the length.

@@ -19,13 +19,19 @@ struct Echo {
     is_one_of_several: bool,
 }
 
+/// Sessions store this text, so the digests fix the names of the fields in it.
+fn shown(call: ShardCall<'_>) -> String {
+    let text = format!("{:?} {:?}", call.command, call.batch);
+    text.replace("takes_slow_slot", "takes_turn").replace("takes_leases", "notes_deliveries")
+}
+
 impl ShardState for Echo {
     fn apply(&mut self, _: &mut KvMachine, index: u64, call: ShardCall<'_>) -> Answer {
-        Answer::Bytes(format!("{index} {:?} {:?}", call.command, call.batch).into_bytes().into())
+        Answer::Bytes(format!("{index} {}", shown(call)).into_bytes().into())
     }
 
     fn read(&self, _: &KvMachine, _: &dyn Fn(&[Op]) -> Answers, call: ShardCall<'_>) -> Answer {
-        Answer::Bytes(format!("{:?} {:?}", call.command, call.batch).into_bytes().into())
+        Answer::Bytes(shown(call).into_bytes().into())
     }
 
     fn note(&mut self, _: &[Key]) {}

@@ -97,10 +97,6 @@ pub(crate) struct Args {
     /// memory, the container's limit and `ulimit`. The data may be larger than this.
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     pub(super) memory: Option<usize>,
-    /// Has no effect: a leader always confirms its leadership with a majority before it answers a
-    /// read. Accepted so that existing command lines keep working.
-    #[arg(long, value_name = "MAX_DRIFT_PERCENT",
-          value_parser = clap::value_parser!(u32).range(0..=50))]
     /// A file whose first line is the password that clients must give (`AUTH`), until `ACL SETUSER`
     /// sets other passwords for the default user. `oarlock put`, `oarlock member` and similar
     /// commands need it too, except on this machine while the cluster has no users; `oarlock

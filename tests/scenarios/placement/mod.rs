@@ -9,11 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use redis::{Commands as _, Connection, FromRedisValue as _};
-use rustix::process::Signal;
 
 use crate::groups::{SetOnDrop, check_keys, filled_cluster};
 use crate::support::commands::{assert_fails_at, query, run_at};
-use crate::support::processes::{Nodes, Start, oarlock, wait_for};
+use crate::support::processes::{Nodes, oarlock, wait_for};
 
 /// The nodes among the first `count` that have a directory of `group`.
 fn holders(nodes: &Nodes, count: usize, group: u64) -> Vec<usize> {

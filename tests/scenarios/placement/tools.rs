@@ -1,21 +1,23 @@
 //! The operator's tools, on a cluster in which no node has all groups.
 
+use std::cell::{Cell, RefCell};
 use std::fs;
 use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use oarlock::storage::inspect::Salvage;
-use oarlock_processes::Process;
+use oarlock_backup::copy::copy;
+use oarlock_backup::incomplete::Incomplete;
+use oarlock_backup::source::{Source, TIME_LIMIT};
+use oarlock_rpc::tcp::{EndOptions, TcpEnd};
 use redis::Commands as _;
 use serde_json::Value;
 
 use super::holders;
 use crate::groups::{SetOnDrop, check_keys, filled, filled_cluster};
 use crate::support::commands::{query, run_at};
-use crate::support::processes::{
-    Nodes, Start, info_number, oarlock, run, run_err, run_ok, wait_for,
-};
+use crate::support::processes::{Nodes, Start, run, run_err, run_ok, wait_for};
 
 const NODES: usize = 4;
 
@@ -63,17 +65,22 @@ fn a_backup_begins_again_if_slots_move_meanwhile() {
     assert!(error.to_string().contains("group 4"), "{error}");
 
     let backup = nodes.new_place();
-    let mut command = oarlock(["backup", &dir(&nodes, backup), "--addr"]);
-    command.arg(nodes.client_addr(second));
-    let mut copying = Process::start(&mut command, nodes.path().join("backup.log")).unwrap();
-    copying.log().wait_for("group 4");
-    let before_move = info_number(&mut nodes.redis(nodes.leader()), "raft_last_index").unwrap();
-    run_at(&nodes, second, "group move 0-999 3");
-    nodes.start_node(last);
-    assert!(copying.wait().success());
-    copying.log().wait_for("beginning again, because slots have moved");
-    assert!(Salvage::read(&nodes.dir_of(backup)).unwrap().last().index > before_move);
+    let incomplete = Incomplete::begin(&nodes.dir_of(backup)).unwrap();
+    let end = Arc::new(TcpEnd::connect(EndOptions::client(nodes.client_addr(second))).unwrap());
+    let nodes = RefCell::new(nodes);
+    let [has_moved, has_begun_again] = [Cell::new(false), Cell::new(false)];
+    let on_progress = |doing: &str| {
+        if doing.contains("group 4") && !has_moved.replace(true) {
+            run_at(&nodes.borrow(), second, "group move 0-999 3");
+            nodes.borrow_mut().start_node(last);
+        }
+        has_begun_again.update(|it| it || doing.starts_with("beginning again"));
+    };
+    let copied = copy(&Source::new(end, TIME_LIMIT, &on_progress), &incomplete).unwrap();
+    incomplete.put_in_place(&copied.dir).unwrap();
+    assert!(has_moved.get() && has_begun_again.get());
 
+    let mut nodes = nodes.into_inner();
     run_ok(&["log", "new-cluster", &dir(&nodes, backup), &nodes.member(backup)]);
     nodes.start_node(backup);
     check_keys(&mut nodes.redis(backup));

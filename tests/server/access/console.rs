@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 
 use super::secured::{Node, ask, connect};
 use crate::support::certificates::Authority;
-use crate::support::processes::{free_ports, wait_for};
+use crate::support::processes::free_ports;
 
 #[test]
 fn a_certificate_names_the_user_of_the_console() {

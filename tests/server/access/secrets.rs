@@ -7,7 +7,7 @@ use oarlock_processes::Process;
 
 use super::assert_done;
 use super::secured::{Node, serve_line};
-use crate::support::processes::{info_number, oarlock, redis_at, wait_for};
+use crate::support::processes::{info_number, oarlock, redis_at};
 
 #[test]
 fn a_refused_password_reaches_no_file_and_only_the_owner_may_read_the_files() {

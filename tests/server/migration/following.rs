@@ -13,7 +13,7 @@ use rustix::process::Signal;
 
 use super::running::Redis;
 use super::{import_at, outcome, query};
-use crate::support::processes::{Nodes, Start, free_ports, oarlock, run_ok, wait_for};
+use crate::support::processes::{Nodes, free_ports, oarlock, run_ok, wait_for};
 
 /// One step of a sample application. The test would detect any of these commands being applied twice or skipped.
 const STEP: &str = "local n = redis.call('INCR', 'steps')

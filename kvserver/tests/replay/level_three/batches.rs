@@ -212,7 +212,7 @@ fn a_watch_that_outlasts_a_rollback_replays_as_released() {
     let mut scene = Scene::new();
     let answers = scene.send(Sent::Alone, vec![Op::Watch { db: 0, key: "work".into() }]);
     let [Answer::Integer(token)] = *answers else { panic!("no token in {answers:?}") };
-    scene.check_sent(Sent::InBatch, &format!("EVAL `{WORKER}` 1 work 200"), "NeedsTurn");
+    scene.check_sent(Sent::InBatch, &format!("EVAL `{WORKER}` 1 work 200"), "NeedsSlowSlot");
 
     let watched = vec![Watched { db: 0, key: "work".into(), token }];
     let answers = scene

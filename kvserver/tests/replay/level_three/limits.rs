@@ -52,7 +52,7 @@ fn values_beyond_the_floor_of_their_limit_replay_as_released() {
     scene.maintenance(&Maintenance::MemberMemory(544 << 20));
     scene.check("SETRANGE long 5242879 x", ":5242880");
     scene.check("APPEND long x", "5242880 bytes");
-    scene.check_sent(Sent::InBatch, "GETRANGE long 0 4194304", "NeedsTurn");
+    scene.check_sent(Sent::InBatch, "GETRANGE long 0 4194304", "NeedsSlowSlot");
     scene.check("EVAL `return #redis.call('get', 'long')` 0", ":5242880");
     scene.check(&format!("MGET{}", " long".repeat(11)), "(reply-max-bytes)");
 
@@ -133,7 +133,7 @@ fn the_extra_budget_from_a_backlog_replays_as_released() {
     ] {
         scene.check(&format!("EVAL `{endless}` 0{}", " <100>".repeat(40)), "nothing was done");
     }
-    scene.check_sent(Sent::InBatch, &drain, "NeedsTurn");
+    scene.check_sent(Sent::InBatch, &drain, "NeedsSlowSlot");
     scene.check(&drain, "drained");
     assert_eq!(scene.digest(), 0x6593_30b9);
 }
@@ -161,7 +161,7 @@ fn costs_of_large_scripts_and_functions_replay_as_released() {
 
     scene.check("CONFIG SET script-max-steps 1000000", "+OK");
     let endless = format!("FUNCTION LOAD `#!lua name=endless\nwhile true do {BURN} end`");
-    scene.check_sent(Sent::InBatch, &endless, "NeedsTurn");
+    scene.check_sent(Sent::InBatch, &endless, "NeedsSlowSlot");
     scene.check(&endless, "FUNCTION LOAD timeout");
 
     // The libraries must fit into `maxmemory`.
@@ -224,7 +224,7 @@ fn streams_that_are_read_in_portions_replay_as_released() {
     let mut scene = Scene::new();
     scene.send(Sent::InSlowSlot, vec![command("XADD stream * job <65536>"); 16]);
     let line = format!("XREAD STREAMS{}{}", " stream".repeat(READS), " 0".repeat(READS));
-    scene.check_sent(Sent::InBatch, &line, "NeedsTurn");
+    scene.check_sent(Sent::InBatch, &line, "NeedsSlowSlot");
     scene.check(&line, "stream\r\n*2\r\n");
     scene.check("DEL stream", ":1");
     assert_eq!(scene.digest(), 0xf269_1942);

@@ -12,7 +12,7 @@ mod writers;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 
 use crate::scenario::{self, Scenario};
 use nodes::{Build, IDS, Nodes};
