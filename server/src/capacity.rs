@@ -1,13 +1,13 @@
 //! Measures the capacity of a node's machine. The store's limits are derived from the members' capacities.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::{fs, io};
 
 use oarlock_kvserver::Capacity;
 
 use crate::config::Config;
 use oarlock_backup::schedule::Schedule;
+use oarlock_storage::inspect::bytes_in;
 
 /// The share of the usable disk space that the store's data may occupy, in twelfths. The rest is needed for the reserve
 /// that lets queue consumers keep working when the store is full, for obsolete records that are not compacted yet, for
@@ -59,14 +59,4 @@ impl Meter {
         let backup_bytes = self.schedule.as_deref().map_or(0, Schedule::reclaimable_bytes);
         Some(free_bytes.saturating_add(own_bytes + archived_bytes + backup_bytes))
     }
-}
-
-/// The length of all files below `dir`. Files that are deleted meanwhile are left out.
-fn bytes_in(dir: &Path) -> io::Result<u64> {
-    let bytes_of = |entry: io::Result<fs::DirEntry>| {
-        let path = entry?.path();
-        let metadata = fs::symlink_metadata(&path)?;
-        if metadata.is_dir() { bytes_in(&path) } else { Ok(metadata.len()) }
-    };
-    Ok(fs::read_dir(dir)?.flat_map(bytes_of).sum())
 }

@@ -440,6 +440,7 @@ impl Keyspace {
         }
     }
 
+    /// Whether the expiry of keys is paused.
     pub fn is_expiry_paused(&self) -> bool {
         self.number_in(EXPIRY_PAUSE).is_some()
     }

@@ -176,9 +176,5 @@ pub(super) fn rename_durably(from: &Path, to: &Path) -> Result<(), Error> {
 
 /// The length of all files in `dir` and below it.
 pub(super) fn bytes_in(dir: &Path) -> u64 {
-    let bytes_of = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => bytes_in(&entry.path()),
-        metadata => metadata.map_or(0, |metadata| metadata.len()),
-    };
-    fs::read_dir(dir).into_iter().flatten().flatten().map(bytes_of).sum()
+    oarlock_storage::inspect::bytes_in(dir).unwrap_or(0)
 }

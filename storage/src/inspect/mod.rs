@@ -24,6 +24,7 @@ mod walk;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::{fs, io};
 
 pub use copy::Copy;
 pub use defect::Defect;
@@ -83,4 +84,15 @@ impl LockedDirectory {
         let names = self.files.list()?;
         Ok(names.iter().filter_map(|name| segment::number_of(name)).collect())
     }
+}
+
+/// The length of all files below `dir`. Files that are deleted meanwhile are left out.
+#[doc(hidden)]
+pub fn bytes_in(dir: &Path) -> io::Result<u64> {
+    let bytes_of = |entry: io::Result<fs::DirEntry>| {
+        let path = entry?.path();
+        let metadata = fs::symlink_metadata(&path)?;
+        if metadata.is_dir() { bytes_in(&path) } else { Ok(metadata.len()) }
+    };
+    Ok(fs::read_dir(dir)?.flat_map(bytes_of).sum())
 }

@@ -1,6 +1,5 @@
 //! This node as a host of replicas: its placement options, and whether it can accept another replica.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -122,7 +121,8 @@ impl Host {
     /// The disk space that the replica of `group` occupies or could still take.
     fn space_for(&self, group: GroupId) -> Option<u64> {
         // Measure the directory first, so that a file that is deleted meanwhile is counted twice and not missed.
-        let used_bytes = bytes_in(&group_dir(&self.dir, group));
+        let used_bytes =
+            oarlock_storage::inspect::bytes_in(&group_dir(&self.dir, group)).unwrap_or(0);
         Some(free_bytes(&self.dir)?.saturating_add(used_bytes))
     }
 }
@@ -131,17 +131,6 @@ impl Host {
 fn free_bytes(dir: &Path) -> Option<u64> {
     let disk = rustix::fs::statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
     Some(disk.f_bavail.saturating_mul(disk.f_frsize))
-}
-
-/// The total length of the readable files below `dir`.
-fn bytes_in(dir: &Path) -> u64 {
-    let Ok(entries) = fs::read_dir(dir) else { return 0 };
-    let bytes_of = |entry: fs::DirEntry| {
-        let path = entry.path();
-        let metadata = fs::symlink_metadata(&path).ok()?;
-        Some(if metadata.is_dir() { bytes_in(&path) } else { metadata.len() })
-    };
-    entries.flatten().filter_map(bytes_of).sum()
 }
 
 /// Fails, with a message for the operator, if the node `me` has too little memory to host replicas of `groups` groups.

@@ -37,6 +37,7 @@ impl Keyspace {
         request
     }
 
+    /// Whether pieces of an incomplete request are stored.
     pub fn has_pieces(&self) -> bool {
         self.tree.counted()[PIECES].records > 0
     }
