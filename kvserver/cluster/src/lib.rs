@@ -122,7 +122,7 @@ pub mod rules {
         DesiredPlacement, Founding, PLACED_BY_CONTROLLER, PlacementStep, ProcessId, ReplicaSet,
         decode_voters, encode_voters,
     };
-    pub use crate::replicas::duties::{Activity, Held, HostDuty, LeaderDuty, change_at_level_one};
+    pub use crate::replicas::duties::{Activity, Held, HostDuty, LeaderDuty};
     pub use crate::replicas::leaders::{is_caught_up, successor_on};
     pub use crate::replicas::observed::{
         Figures, NodeReport, ObservedPlacement, REPORT_LIFETIME, ReplicaReport,

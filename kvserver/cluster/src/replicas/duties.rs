@@ -125,9 +125,7 @@ impl PlannerInput<'_> {
         members: &Configuration,
         can_lead: impl Fn(PeerId) -> bool,
     ) -> Option<LeaderDuty> {
-        let Some(replica_set) = self.desired().groups.get(&group) else {
-            return change_at_level_one(self.nodes, members).map(LeaderDuty::Change);
-        };
+        let replica_set = self.desired().groups.get(&group)?;
         if replica_set.has_abandoned(me) || members.is_joint() {
             return None;
         }
@@ -170,26 +168,4 @@ impl PlannerInput<'_> {
         let remove = voters.filter(|voter| *voter != me && must_go(voter)).collect();
         Some(Change { add, remove, ..Change::default() }).filter(|it| *it != Change::default())
     }
-}
-
-/// Computes the membership change that gives `group` the same voters as `first`, the membership of group 1. It is used
-/// for groups that were created at feature level 1. Returns `None` if no change is needed, or if group 1 is in the
-/// middle of a membership change itself.
-///
-/// A node is *retired* from a group once the group has removed it permanently. The change never adds a node that is
-/// retired from `group`, and only removes nodes that are retired from group 1. So a leader whose copy of group 1 is
-/// stale cannot undo a more recent change.
-pub fn change_at_level_one(first: &Configuration, group: &Configuration) -> Option<Change> {
-    if first.is_joint() {
-        return None;
-    }
-
-    let is_missing = |peer: &PeerId| !group.is_voter(*peer) && !group.is_retired(*peer);
-    let address = |peer| group.address(peer).or(first.address(peer)).unwrap_or_default().to_owned();
-    let missing = first.voters().iter().copied().filter(is_missing);
-    let add = missing.map(|peer| (peer, address(peer))).collect();
-    let remove = group.members().into_iter().filter(|&peer| first.is_retired(peer)).collect();
-
-    let change = Change { add, remove, ..Change::default() };
-    (change != Change::default()).then_some(change)
 }
