@@ -23,6 +23,8 @@ enum Cue {
     /// checkpoint is where the test holds the thread before making it panic. The node still serves
     /// meanwhile, though perhaps only `PING`.
     Start,
+    /// Like `Start`, but a new node needs the thread before it can serve its first command.
+    StartBeforeServing,
     /// Like `Start`, at a node that is connecting to a peer which is down.
     StartWithPeer,
     /// The thread passes its checkpoint repeatedly.
@@ -50,8 +52,8 @@ const NEEDED_THREADS: &[(&str, Cue)] = &[
     ("http-history", Cue::Time),
     ("kv1-clock", Cue::Start),
     ("kv1-heartbeat", Cue::Time),
-    ("kv1-level", Cue::Start),
-    ("kv1-requests", Cue::Start),
+    ("kv1-level", Cue::StartBeforeServing),
+    ("kv1-requests", Cue::StartBeforeServing),
     ("kv1-waits", Cue::WaitingClerk),
     ("kv1-watch", Cue::Start),
     ("node", Cue::Time),
@@ -88,7 +90,8 @@ struct Node {
 }
 
 impl Node {
-    fn start(has_peer: bool, doomed: Option<&str>) -> Self {
+    fn start(cue: Cue, doomed: Option<&str>) -> Self {
+        let has_peer = cue == Cue::StartWithPeer;
         let dir = tempfile::tempdir().unwrap();
         let faults = dir.path().join("faults");
         fs::create_dir(&faults).unwrap();
@@ -124,6 +127,10 @@ impl Node {
         command.env("OARLOCK_THREAD_FAULTS", faults);
         let process = Process::start(&mut command, dir.path().join("log")).unwrap();
         let node = Self { process, addrs, http_addr, group_add: None, dir };
+        if cue == Cue::StartBeforeServing {
+            node.process.log().wait_for("serves clients on");
+            return node;
+        }
         wait_for("it serves", || {
             let error = redis::cmd("PING").exec(&mut node.redis()?).err();
             error.is_none_or(|error| has_users && error.code().is_some()).then_some(())
@@ -149,7 +156,7 @@ impl Node {
     fn give(&mut self, cue: Cue) {
         let connect = |addr| TcpStream::connect(addr).expect("the node listens");
         match cue {
-            Cue::Start | Cue::StartWithPeer | Cue::Time => {}
+            Cue::Start | Cue::StartBeforeServing | Cue::StartWithPeer | Cue::Time => {}
             Cue::Write => {
                 let set = redis::cmd("SET").arg("k").arg(vec![7_u8; 16 << 10]).get_packed_command();
                 connect(self.addrs.client).write_all(&set).unwrap();
@@ -193,8 +200,9 @@ fn assert_all_threads_are_listed(node: &Node) {
 }
 
 fn lose(thread: &str, cue: Cue) {
-    let is_doomed_at_start = matches!(cue, Cue::Start | Cue::StartWithPeer);
-    let mut node = Node::start(cue == Cue::StartWithPeer, is_doomed_at_start.then_some(thread));
+    let is_doomed_at_start =
+        matches!(cue, Cue::Start | Cue::StartBeforeServing | Cue::StartWithPeer);
+    let mut node = Node::start(cue, is_doomed_at_start.then_some(thread));
     if !is_doomed_at_start {
         node.wait_for_first_write();
         fs::write(node.fault_file(&format!("doomed-{thread}")), "").unwrap();
@@ -226,7 +234,7 @@ fn each_needed_thread_that_panics_ends_its_node_with_code_1_and_its_name() {
 
 #[test]
 fn a_node_at_work_has_no_needed_thread_but_the_listed_ones() {
-    let mut node = Node::start(false, None);
+    let mut node = Node::start(Cue::Start, None);
     node.wait_for_first_write();
     for &(thread, cue) in NEEDED_THREADS.iter().filter(|(_, cue)| *cue != Cue::StartWithPeer) {
         wait_for(&format!("{thread} starts"), || {
