@@ -9,7 +9,7 @@ use jiff::{Span, SpanRelativeTo};
 pub fn parse(text: &str) -> Result<Duration, String> {
     let convert = |span: Span| span.to_duration(SpanRelativeTo::days_are_24_hours())?.try_into();
     text.trim().parse().and_then(convert).map_err(|_| {
-        "expected a time with a unit from ms to w, such as `90s`, `1h 30m` or `7d`".to_owned()
+        "expected a time with units from w down to ms, such as `90s`, `1h 30m` or `7d`".to_owned()
     })
 }
 

@@ -308,8 +308,9 @@ fn parse_listed(text: &str) -> Result<String, String> {
 
 fn parse_time(text: &str) -> Result<Duration, String> {
     let seconds = text.trim().parse().map(Duration::from_secs);
-    let time = seconds.or_else(|_| duration::parse(text)).ok();
-    time.filter(|time| *time >= Duration::from_secs(1))
+    let time = seconds.or_else(|_| duration::parse(text))?;
+    Some(time)
+        .filter(|time| *time >= Duration::from_secs(1))
         .ok_or_else(|| "expected a time of one second or more, such as 90s or 10m".to_owned())
 }
 

@@ -68,7 +68,12 @@ impl Levels {
 
         let highest = self.reports().filter_map(|(_, report)| Some(report?.highest));
         let highest = highest.fold(Level::HIGHEST, Level::max);
-        if level < highest {
+        if level < Level::OLDEST_SERVED {
+            let served = Level::OLDEST_SERVED;
+            notes.push(format!(
+                "The cluster is at level {level}, and rises to {served} once it has a leader."
+            ));
+        } else if level < highest {
             notes.push(match LevelReport::obstacles(highest, self.reports()) {
                 Some(obstacles) => format!(
                     "The cluster is at level {level}, and rises to {highest} when all nodes agree: \
@@ -131,17 +136,24 @@ mod tests {
 
     #[test]
     fn the_note_names_each_node_that_holds_back_the_level_and_the_fix() {
-        let mut old = node(None, &[1]);
+        let [mut new, mut old, mut held] =
+            [None, None, Some(Level::FIVE)].map(|hold| node(hold, &[5]));
         old.report.version = "old".to_owned();
-        old.report.highest = Level::ONE;
-        let held = node(Some(Level::ONE), &[1]);
-        let expected = "The cluster is at level 1, and rises to 5 when all nodes agree: \
-             node 2 runs version old (upgrade it to 0.5.0); \
-             node 3 holds level 1 (start it without `--hold-level`); \
+        new.report.highest = Level::new(99);
+        held.report.highest = Level::new(99);
+        let expected = "The cluster is at level 5, and rises to 99 when all nodes agree: \
+             node 2 runs version old (upgrade it to the newest version); \
+             node 3 holds level 5 (start it without `--hold-level`); \
              node 4 does not answer (start it, or if it is gone for good, type \
              `oarlock member remove 4`).";
-        let nodes = [Some(node(None, &[1])), Some(old), Some(held), None];
+        let nodes = [Some(new), Some(old), Some(held), None];
         assert_eq!(levels(nodes).notes(), [expected]);
+    }
+
+    #[test]
+    fn a_cluster_below_the_served_levels_needs_only_a_leader() {
+        let expected = "The cluster is at level 2, and rises to 5 once it has a leader.";
+        assert_eq!(levels([Some(node(None, &[2])), None, None]).notes(), [expected]);
     }
 
     #[test]

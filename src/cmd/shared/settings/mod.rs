@@ -84,7 +84,7 @@ fn complete_from(
         flags.filter(|it| value_in(&arguments, name_of(it)).is_some()).collect();
     let mut added = Vec::new();
     if value_in(&arguments, "ignore-environment").is_none() {
-        added = add(command, from_environment(command, environment), &mut given, &mut arguments)?;
+        added = add(command, from_environment(command, environment)?, &mut given, &mut arguments)?;
         for setting in added.iter().filter(|it| it.flag.get_env().is_none()) {
             note_if_tools_read(cli, setting.flag);
         }
@@ -269,7 +269,7 @@ fn arguments_of(Setting { flag, values, .. }: &Setting<'_>) -> Result<Vec<OsStri
 fn from_environment<'a>(
     command: &'a Command,
     environment: &BTreeMap<String, OsString>,
-) -> Vec<Setting<'a>> {
+) -> Result<Vec<Setting<'a>>, String> {
     /// An unknown name counts as a misspelt flag if it has at most one typo per this many letters. One typo is always
     /// tolerated, and never more than two.
     const LETTERS_PER_SLIP: usize = 5;
@@ -278,6 +278,10 @@ fn from_environment<'a>(
     for (variable, value) in environment.iter().filter(|(_, value)| !value.is_empty()) {
         let Some(name) = variable.strip_prefix(PREFIX) else { continue };
         let name = name.to_lowercase().replace('_', "-");
+        // If this one were ignored, a node with an unmounted disk could bootstrap an empty cluster.
+        if name == "founded" {
+            return Err(format!("{variable} is not a setting; rename it to {PREFIX}NO_BOOTSTRAP"));
+        }
         let Some((distance, flag)) = nearest(command, &name) else { continue };
 
         if distance == 0 {
@@ -289,7 +293,7 @@ fn from_environment<'a>(
             ));
         }
     }
-    settings
+    Ok(settings)
 }
 
 /// Splits the `value` of an environment variable into values for `flag`. If the flag may be repeated, commas or spaces

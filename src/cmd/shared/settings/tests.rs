@@ -32,6 +32,12 @@ fn flags_override_variables_and_variables_override_the_file() {
 }
 
 #[test]
+fn a_removed_variable_that_forbade_a_bootstrap_is_not_ignored() {
+    let error = added("", &[("OARLOCK_FOUNDED", "true")], b"").unwrap_err();
+    assert!(error.contains("OARLOCK_NO_BOOTSTRAP"), "{error}");
+}
+
+#[test]
 fn variables_of_other_programs_are_not_read_as_settings() {
     let names = ["PORT", "SERVICE_HOST", "PEER_PORT", "SEED", "ADDR", "USER", "STOP_WITH_STDIN"];
     let names = names.map(|name| format!("OARLOCK_{name}"));
