@@ -21,15 +21,30 @@ pub(crate) trait Sink: Send + 'static {
     fn end(&mut self, shared: &Shared);
 }
 
-/// Lets a sink be shared behind a mutex, so that other threads can read it while the applier is
-/// idle.
-impl<S: Sink> Sink for Arc<Mutex<S>> {
+/// Shares a sink behind a mutex, so that other threads can read it while the applier is idle.
+///
+/// Dropping this value drops the sink, whoever else holds the mutex's `Arc`. So a state machine never outlives its
+/// applier, and has closed its files when the peer has been killed.
+pub(crate) struct SharedSink<S>(pub(crate) Arc<Mutex<Option<S>>>);
+
+#[expect(clippy::disallowed_methods, reason = "this is not the peer's lock")]
+impl<S: Sink> Sink for SharedSink<S> {
     fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<Taken, ServiceGone> {
-        self.lock().take(work, shared)
+        self.0.lock().as_mut().ok_or(ServiceGone)?.take(work, shared)
     }
 
     fn end(&mut self, shared: &Shared) {
-        self.lock().end(shared);
+        if let Some(sink) = &mut *self.0.lock() {
+            sink.end(shared);
+        }
+    }
+}
+
+impl<S> Drop for SharedSink<S> {
+    fn drop(&mut self) {
+        #[expect(clippy::disallowed_methods, reason = "this is not the peer's lock")]
+        let sink = self.0.lock().take();
+        drop(sink);
     }
 }
 

@@ -28,7 +28,7 @@ pub use verify::VERIFY_INTERVAL;
 pub use verify::VerifyError;
 
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Sender, unbounded};
@@ -47,6 +47,7 @@ use crate::memory::Share;
 use crate::memory::spill::Spiller;
 use crate::options::Options;
 use crate::peer::Shared;
+use crate::peer::applier::SharedSink;
 use crate::peer::snapshots::snapshots_thread;
 use crate::peer::threads::spawn;
 use crate::peer::verifier::Verifier;
@@ -105,12 +106,12 @@ impl Default for ReplicatedOptions {
 /// A handle on this peer of a replicated state machine. Dropping the last handle kills the peer.
 ///
 /// Killing the peer joins its threads, so it must not happen on one of them. A callback must
-/// therefore never hold the last handle: give it a [`Weak`] one.
+/// therefore never hold the last handle: give it a [`Weak`](std::sync::Weak) one.
 pub struct Replicated<M: StateMachine> {
     raft: Raft,
     waiting: Sender<Waiting<M>>,
     /// The state machine, for reads that bypass the applier. The applier owns it.
-    sink: Weak<Mutex<MachineSink<M>>>,
+    sink: Arc<Mutex<Option<MachineSink<M>>>>,
     key_waiters: Arc<KeyWaiters>,
     timeout: Duration,
     command_bytes_max: usize,
@@ -127,7 +128,7 @@ impl<M: StateMachine> Clone for Replicated<M> {
         Self {
             raft: self.raft.clone(),
             waiting: self.waiting.clone(),
-            sink: Weak::clone(&self.sink),
+            sink: Arc::clone(&self.sink),
             key_waiters: Arc::clone(&self.key_waiters),
             ..*self
         }
@@ -197,8 +198,8 @@ impl<M: StateMachine> Replicated<M> {
             work_meter: WorkMeter::default(),
             peak_state_bytes: recovered.snapshot.as_ref().map_or(0, |s| s.len() as u64),
         };
-        let owned_sink = Arc::new(Mutex::new(sink));
-        let sink = Arc::downgrade(&owned_sink);
+        let sink = Arc::new(Mutex::new(Some(sink)));
+        let owned_sink = SharedSink(Arc::clone(&sink));
         let command_bytes_max = options.raft.command_bytes_max;
         let scrubber = persister.scrubber();
         let prepare = |shared: &Arc<Shared>| {

@@ -94,9 +94,9 @@ impl<M: StateMachine> Replicated<M> {
         if self.is_quarantined() {
             return Err(ReadError::NotLeader { leader: self.leader().1 });
         }
-        let sink = self.sink.upgrade().ok_or_else(|| self.why_stopped())?;
         #[expect(clippy::disallowed_methods, reason = "this is not the peer's lock")]
-        let sink = sink.lock();
+        let sink = self.sink.lock();
+        let sink = sink.as_ref().ok_or_else(|| self.why_stopped())?;
         if sink.applied.is_none() || self.raft.stopped().is_some() {
             return Err(self.why_stopped().into());
         }
@@ -153,8 +153,8 @@ impl<M: StateMachine> Replicated<M> {
     /// Runs `f` on the state, unless another thread has locked the state machine. Returns an index up to which the
     /// state has applied all entries, and the result of `f`.
     fn look_if_idle<R>(&self, f: impl FnOnce(&M) -> Option<R>) -> Option<(Index, R)> {
-        let sink = self.sink.upgrade()?;
-        let sink = sink.try_lock()?;
+        let sink = self.sink.try_lock()?;
+        let sink = sink.as_ref()?;
         Some((sink.applied?, f(&sink.served.machine)?))
     }
 
