@@ -6,7 +6,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use oarlock_keyspace::commands::integer;
-use oarlock_keyspace::{Level, parse_integer};
+use oarlock_keyspace::parse_integer;
 
 use super::command::help;
 use super::context::Handler::ClusterQuery;
@@ -133,7 +133,6 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "client|pause",
         summary: "Lets the clients of all nodes wait for some milliseconds: ALL, or those that WRITE",
         since: "3.0.0",
-        level: Level::THREE,
         group: Group::Connection,
         arity: AtLeast(3),
         flags: &[Admin, NoScript, Loading, Stale],
@@ -144,7 +143,6 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "client|unpause",
         summary: "Ends the pause",
         since: "6.2.0",
-        level: Level::THREE,
         group: Group::Connection,
         arity: Exactly(2),
         flags: &[Admin, NoScript, Loading, Stale],

@@ -5,7 +5,7 @@ use std::iter;
 
 use oarlock_keyspace::commands::{Keys, Table};
 use oarlock_keyspace::glob::Pattern;
-use oarlock_keyspace::{Bytes, Level, OpError, PATTERN_BYTES_MAX};
+use oarlock_keyspace::{Bytes, OpError, PATTERN_BYTES_MAX};
 
 use super::context::Handler;
 use super::prelude::*;
@@ -123,7 +123,6 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "xgroup|help",
         summary: "Returns this text",
         since: "5.0.0",
-        level: Level::TWO,
         group: Group::Stream,
         arity: Exactly(2),
         flags: &[Loading, Stale],
@@ -134,7 +133,6 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "xinfo|help",
         summary: "Returns this text",
         since: "5.0.0",
-        level: Level::TWO,
         group: Group::Stream,
         arity: Exactly(2),
         flags: &[Loading, Stale],

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_keyspace::Level;
-
 use super::context::Handler::ClusterQuery;
 use super::prelude::*;
 use crate::resp::server_state::FrontEnd;
@@ -16,7 +14,6 @@ pub(super) static COMMANDS: &[Command] = &[Command {
     name: "monitor",
     summary: "Shows the commands of all clients from now on",
     since: "1.0.0",
-    level: Level::THREE,
     group: Group::Server,
     arity: Exactly(1),
     flags: &[Admin, NoScript, Loading, Stale],

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use oarlock_keyspace::commands::KeyFlag::NotKey;
 use oarlock_keyspace::commands::Keys;
 use oarlock_keyspace::reply::Writer;
-use oarlock_keyspace::{Bytes, KEY_BYTES_MAX, Level, Op, OpError, PATTERN_BYTES_MAX};
+use oarlock_keyspace::{Bytes, KEY_BYTES_MAX, Op, OpError, PATTERN_BYTES_MAX};
 
 use super::command::help;
 use super::context::ClientState;
@@ -129,12 +129,8 @@ pub(super) static COMMANDS: &[Command] = &[
     },
 ];
 
-const PUBSUB: Command = Command {
-    level: Level::TWO,
-    group: Group::PubSub,
-    flags: &[PubSub, Loading, Stale],
-    ..DEFAULTS
-};
+const PUBSUB: Command =
+    Command { group: Group::PubSub, flags: &[PubSub, Loading, Stale], ..DEFAULTS };
 
 const SUBSCRIPTION: Command = Command { flags: &[PubSub, NoScript, Loading, Stale], ..PUBSUB };
 

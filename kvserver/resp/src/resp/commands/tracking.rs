@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use oarlock_keyspace::{Bytes, Level};
+use oarlock_keyspace::Bytes;
 
 use super::prelude::*;
 use crate::resp::server_state::FrontEnd;
@@ -14,7 +14,6 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "client|tracking",
         summary: "Turns invalidations ON or OFF, with REDIRECT, BCAST, PREFIX, OPTIN, OPTOUT or NOLOOP",
         since: "6.0.0",
-        level: Level::THREE,
         group: Group::Connection,
         arity: AtLeast(3),
         flags: &[NoScript, Loading, Stale],
