@@ -86,10 +86,14 @@ fn excuse_for(world: &World, write: &Write, read_at: Duration) -> Option<Excuse>
     let faults = world.faults_during(write.sent_at..read_at);
     let is_full = |node: Host| faults.contains(&Fault::FullDisk(node));
     // A leader counts a voter that does not reply like one whose disk is full.
-    let cannot_store = |node: Host| is_full(node) || faults.iter().any(|it| it.silences(node));
+    let cannot_store = |node: Host, leader: Host| {
+        let cuts = [Fault::CutLink(node, leader), Fault::CutLink(leader, node)];
+        is_full(node) || faults.iter().any(|it| it.silences(node) || cuts.contains(it))
+    };
     let nodes = || world.plan.nodes.iter().copied();
     let voters = if world.plan.has(Feature::LimitedReplicas) { 3 } else { nodes().count() };
-    let lacks_majority = 2 * nodes().filter(|node| cannot_store(*node)).count() >= voters;
+    let lacks_majority = nodes()
+        .any(|leader| 2 * nodes().filter(|node| cannot_store(*node, leader)).count() >= voters);
 
     if world.plan.may_congest_links() {
         Some(Excuse::SlowNetwork)
