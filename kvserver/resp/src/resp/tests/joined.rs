@@ -77,7 +77,10 @@ fn commands_get_the_same_replies_however_they_arrive() {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut line =
             |_| if random.u8(..6) > 0 { random.choice(usual) } else { random.choice(rare) };
-        let lines: Vec<&str> = (0..50).filter_map(&mut line).collect();
+        // A consumer loses the reserve of a full store once its node has seen one of its writes refused, and that moment
+        // depends on the pipelining. So a run either fills the store or pops.
+        let left_out = if seed % 2 == 0 { "RPOP l" } else { "CONFIG SET maxmemory 1" };
+        let lines: Vec<&str> = (0..50).filter_map(&mut line).filter(|it| *it != left_out).collect();
 
         let mut one_by_one = TestClient::new();
         let expected: String = lines.iter().map(|line| one_by_one.send_lines(line)).collect();
