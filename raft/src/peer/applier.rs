@@ -23,8 +23,8 @@ pub(crate) trait Sink: Send + 'static {
 
 /// Shares a sink behind a mutex, so that other threads can read it while the applier is idle.
 ///
-/// Dropping this value drops the sink, whoever else holds the mutex's `Arc`. So a state machine never outlives its
-/// applier, and has closed its files when the peer has been killed.
+/// Dropping this value drops the sink, even if a reading thread holds the mutex's `Arc`. So a state machine never
+/// outlives its applier, and has closed its files when the peer has been killed.
 pub(crate) struct SharedSink<S>(pub(crate) Arc<Mutex<Option<S>>>);
 
 #[expect(clippy::disallowed_methods, reason = "this is not the peer's lock")]

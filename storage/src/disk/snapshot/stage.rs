@@ -37,8 +37,8 @@ impl DiskStage {
     /// reuses.
     ///
     /// Normally the header refers only to the preceding file, which in turn refers to its
-    /// predecessor. Older releases can read such a chain. If one of the files is the output of a
-    /// compaction, the header lists all files instead.
+    /// predecessor. If one of the files is the output of a compaction,
+    /// the header lists all files instead.
     fn references_to(&self, files: &[SnapshotFile]) -> Result<EarlierFiles, StorageError> {
         if files.iter().any(|file| file.id().is_compacted()) {
             assert!(files.len() <= LISTED_FILES_MAX, "a head cannot list {} files", files.len());
